@@ -38,11 +38,17 @@ from sos.s3.access.actions import (
     source_permission,
     source_tags_permission,
 )
-from sos.s3.access.bucket_snapshots import check_snapshot_operation, may_read_past_of_key
+from sos.s3.access.bucket_snapshots import check_snapshot_operation
 from sos.s3.access.decisions import Grant
 from sos.s3.access.fencing import FencingToken
 from sos.s3.access.limited_keys import check_bucket
-from sos.s3.access.past_objects import later_states, without_old_acl
+from sos.s3.access.past_objects import (
+    PastKeys,
+    check_past,
+    later_states,
+    past_keys_of,
+    without_old_acl,
+)
 from sos.s3.access.permissions import (
     CONTENT_ACTIONS,
     BucketRules,
@@ -211,6 +217,8 @@ class Evaluator:
         elif isinstance(self._operation, ops.SnapshotOperation):
             context = self.context_for(rules)
             check_snapshot_operation(self.principal, rules, self._operation, context)
+            if keys := past_keys_of(self._operation):
+                check_past(self.principal, rules, keys, context)
 
     def _implies_tagging(self, rules: BucketRules) -> bool:
         """Whether a copy may keep its tags without a grant.
@@ -239,8 +247,13 @@ class Evaluator:
             except AccessDenied as error:
                 raise NotAllowed(error) from error
             rules = self.rules_of(view, bucket)
-            if not may_read_past_of_key(self.principal, rules, key, self.context_for(rules)):
+            if key:
+                check_past(self.principal, rules, PastKeys(key), self.context_for(rules))
+            else:
                 self._check_permission(view, bucket, Permission(ops.READ_SNAPSHOT, bucket.name))
+            if isinstance(self._operation, ops.ListObjects | ops.ListObjectsV2):
+                listed = PastKeys(self._operation.list.prefix, is_prefix=True)
+                check_past(self.principal, rules, listed, self.context_for(rules))
         if found is None:
             missing = NoSuchBucket(alias, message="No snapshot has this alias.")
             raise NotAllowed(missing if self._auth_type else AccessDenied())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
@@ -26,14 +27,20 @@ from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.signers import NO_KEY
 from sos.s3.access import stored_principals
 from sos.s3.access.acl import OWN_OBJECT_ACTIONS
-from sos.s3.access.actions import BUCKET, DECIDED_ACTIONS, IDENTITY_ACTIONS, OBJECT, Permission
+from sos.s3.access.actions import (
+    BUCKET,
+    DECIDED_ACTIONS,
+    IDENTITY_ACTIONS,
+    LIST,
+    OBJECT,
+    Permission,
+)
 from sos.s3.access.bucket_listing import LIST_ALL, BucketListing
-from sos.s3.access.bucket_snapshots import may_read_past_of_key
 from sos.s3.access.decisions import Decision, Grant, decide, decide_trust
-from sos.s3.access.past_objects import later_states, without_old_acl
+from sos.s3.access.past_objects import PastKeys, decide_past, later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.binding import unique_id_of
-from sos.s3.access.policy.conditions import check_value
+from sos.s3.access.policy.conditions import PREFIX, check_value
 from sos.s3.access.policy.context import (
     SSE_KEY,
     context_of_object,
@@ -186,6 +193,8 @@ class _Question:
         rules = self._rules_of(bucket)
         key = bucket.stored_key(key) or key
         decision = self._decide(rules, key, self._find(bucket, key))
+        if action == READ_SNAPSHOT and decision.is_allowed:
+            self._note_refused_past(rules)
         if decision.grant is Grant.ACL and action in OWN_OBJECT_ACTIONS:
             current = self._view.visible_object(bucket, key)
             if is_of_others(current, bucket, self._principal.account):
@@ -218,13 +227,38 @@ class _Question:
         principal = self._principal
         rules = self._rules_of(past)
         key = past.stored_key(key) or key
-        context = {"s3:prefix": key} if may_read_past_of_key(principal, rules, key, {}) else {}
-        decisions = [decide_s3(principal, rules, Permission(READ_SNAPSHOT, past.name), context)]
+        if key:
+            decisions = [self._decide_past(rules, PastKeys(key))]
+        else:
+            decisions = [decide_s3(principal, rules, Permission(READ_SNAPSHOT, past.name), {})]
+        if self._action == LIST:
+            decisions.append(self._decide_past(rules, self._listed_keys))
         later = later_states(self._view, principal, rules, past, key)
         decisions += [self._decide(rules, key, record) for record in later]
         old = self._find(past, key)
         decisions.append(self._decide(rules, key, old and without_old_acl(principal, rules, old)))
         return next((decision for decision in decisions if not decision.is_allowed), decisions[-1])
+
+    @property
+    def _listed_keys(self) -> PastKeys:
+        return PastKeys(self._principal.context.get(PREFIX, ""), is_prefix=True)
+
+    def _decide_past(self, rules: BucketRules, keys: PastKeys) -> Decision:
+        # The principal's context holds the given keys, and would replace the prefix of ``keys``.
+        context = {key: text for key, text in self._principal.context.items() if key != PREFIX}
+        return decide_past(replace(self._principal, context=context), rules, keys, {})
+
+    def _note_refused_past(self, rules: BucketRules) -> None:
+        """Note the requests that are refused although the action is allowed with this prefix."""
+        listed = self._listed_keys
+        if not (decision := self._decide_past(rules, listed)).is_allowed:
+            self._notes.append(
+                "a listing, diff, rollback or fork with this prefix is refused, because for some"
+                f" keys under it {decision.reason}"
+            )
+        read = self._decide_past(rules, PastKeys(listed.name))
+        if listed.name and not read.is_allowed:
+            self._notes.append(f"a read has no prefix of its own, so {read.reason}")
 
     def _rules_of(self, bucket: BucketRecord) -> BucketRules:
         rules = RulesCache().of(self._view, bucket)

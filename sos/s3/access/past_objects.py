@@ -1,22 +1,81 @@
-"""Finds the states of an object that decide a read through a snapshot's alias. Pure.
+"""Decides who may see the past of a bucket's keys. Pure.
 
-The caller needs the permission on the old object, and on each of its later states. So a snapshot
+The caller needs ``sos:ReadSnapshot`` for each key that a request can reveal. The key counts as the
+``s3:prefix``.
+
+A read also needs its permission on the old object, and on each of its later states. So a snapshot
 does not undo a restriction that was added since, even after the object is deleted or overwritten.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
+from sos.base.errors import NotAllowed
 from sos.catalog.rules.history.last_tags import last_tags
+from sos.s3.access.actions import Permission
+from sos.s3.access.permissions import decide_s3, denial_error, is_denied
+from sos.s3.access.policy.conditions import EVERY_KEY, PREFIX
+from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BucketRecord, ObjectRecord
     from sos.catalog.store.views import View
+    from sos.s3.access.decisions import Decision
     from sos.s3.access.permissions import BucketRules
     from sos.s3.access.principal import Principal
+
+
+class PastKeys(NamedTuple):
+    """The keys whose past a request can reveal: one key, or all keys under a prefix."""
+
+    name: str
+    is_prefix: bool = False
+
+
+def past_keys_of(operation: ops.SnapshotOperation) -> PastKeys | None:
+    """Return the keys whose past ``operation`` lists or restores, if there are any."""
+    match operation:
+        case ops.ListPastObjects():
+            return PastKeys(operation.prefix, is_prefix=operation.scope != "key")
+        case ops.DiffSnapshots() | ops.RollbackBucket():
+            return PastKeys(operation.prefix, is_prefix=True)
+        case ops.ForkBucket() if operation.snapshot is not None:
+            return PastKeys("", is_prefix=True)
+        case ops.ListSnapshots() if operation.holding:
+            return PastKeys(operation.holding)
+        case _:
+            return None
+
+
+def decide_past(
+    principal: Principal, rules: BucketRules, keys: PastKeys, context: Mapping[str, str]
+) -> Decision:
+    """Decide ``sos:ReadSnapshot`` for all of ``keys``, whether or not they have a past."""
+    permission = Permission(ops.READ_SNAPSHOT, rules.name)
+    return decide_s3(principal, rules, permission, _context_of(principal, rules, keys, context))
+
+
+def check_past(
+    principal: Principal, rules: BucketRules, keys: PastKeys, context: Mapping[str, str]
+) -> None:
+    """Check that ``decide_past`` allows ``keys``. Raises: NotAllowed."""
+    if not decide_past(principal, rules, keys, context).is_allowed:
+        permission = Permission(ops.READ_SNAPSHOT, rules.name)
+        context = _context_of(principal, rules, keys, context)
+        raise NotAllowed(denial_error(principal, rules, permission, context, "GET"))
+
+
+def _context_of(
+    principal: Principal, rules: BucketRules, keys: PastKeys, context: Mapping[str, str]
+) -> Mapping[str, str]:
+    if keys.is_prefix:
+        return {**context, PREFIX: keys.name, EVERY_KEY: "true"}
+    if is_denied(principal, rules, Permission(ops.READ_SNAPSHOT, rules.name), context):
+        return context  # A read has no prefix of its own, so a Deny for such requests applies too.
+    return {**context, PREFIX: keys.name}
 
 
 def without_old_acl(principal: Principal, rules: BucketRules, old: ObjectRecord) -> ObjectRecord:

@@ -21,6 +21,7 @@ from sos.s3.access.bucket_settings import (
     public_access_blocked,
 )
 from sos.s3.access.decisions import AS_OWNER, Decision, Grant, combine, decision_of
+from sos.s3.access.policy.conditions import EVERY_KEY
 from sos.s3.access.policy.model import Effect, Policy, PolicyRequest, Statement
 from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, MethodNotAllowed
@@ -200,9 +201,10 @@ def denial_error(
         reason = decision.reason
         if decision.is_allowed:
             reason = "the object is another account's, or is missing and s3:ListBucket is denied"
+        extent = " on every key that the request covers" if EVERY_KEY in context else ""
         return AccessDenied(
             message=f"Access Denied: {principal.arn} is not authorized to perform"
-            f" {permission.action}: {reason}."
+            f" {permission.action}{extent}: {reason}."
         )
     if effect is Effect.DENY and rules.has_mirrored_denies:
         return AccessDenied(

@@ -14,6 +14,7 @@ from sos.catalog.schema.buckets.website import DeployWebsite, SetWebsite
 from sos.catalog.schema.results import Done, Rejection
 from sos.s3.access.actions import GET
 from sos.s3.access.bucket_snapshots import PUT_WEBSITE, check_bucket_action
+from sos.s3.access.past_objects import PastKeys, check_past
 from sos.s3.access.policy.model import Effect
 from sos.s3.documents.website import ROOT, parse_website
 from sos.s3.errors import SnapshotInUse
@@ -95,6 +96,7 @@ async def _propose(exchange: Exchange, command: SetWebsite) -> None:
     def check_pin_rights(principal: Principal, rules: BucketRules) -> None:
         for action in _PIN_ACTIONS:
             check_bucket_action(action, principal, rules, access.context_for(rules))
+        check_past(principal, rules, PastKeys("", is_prefix=True), access.context_for(rules))
 
     if not command.keeps_pin:
         access.require(check_pin_rights)

@@ -28,12 +28,15 @@ from sos.catalog.schema.security.condition_keys import (
     is_multivalued,
     normalize_key,
 )
-from sos.s3.access.policy.patterns import Pattern, Template
+from sos.s3.access.policy.patterns import Pattern, Template, may_match_under
 from sos.s3.errors import MalformedPolicy
 
 Test = Callable[[str], bool]
 _Compare = Callable[[Template, str, Mapping[str, str]], bool]
 
+PREFIX: Final = "s3:prefix"
+# With this entry in a context, ``PREFIX`` stands for every key that starts with its value.
+EVERY_KEY: Final = "every key"
 _NUMBER: Final = re.compile(r"-?\d{1,18}(\.\d{1,9})?", re.ASCII)
 _VALUES_MAX: Final = 1000
 
@@ -89,8 +92,29 @@ class Condition:
         return all(results) if self.requires_all else any(results)
 
     def is_undecided(self, context: Mapping[str, str]) -> bool:
-        """Whether the condition is on the groups of a web session that has not recorded them."""
+        """Whether the request does not determine the result.
+
+        That is so for the groups of a web session that has not recorded them, and for a prefix that
+        stands for keys with different results.
+        """
+        if self.key == PREFIX:
+            return EVERY_KEY in context and self._splits(context[PREFIX], context)
         return self.key == GROUPS and GROUPS not in context and "jwt:sub" in context
+
+    def _splits(self, prefix: str, context: Mapping[str, str]) -> bool:
+        """Whether the listed values may match some keys under ``prefix``, but not all of them."""
+        if self.operator == "Null":
+            return False
+        patterns = [Pattern(text) for text in self.values if not self.templates or "${" not in text]
+        patterns += filter(None, (template.filled(context) for template in self.templates))
+        if self.compare is Template.matches and any(
+            pattern.text.endswith("*") and pattern.matches(prefix) for pattern in patterns
+        ):
+            return False
+        texts = [pattern.text for pattern in patterns]
+        if self.compare is Template.equals_ignoring_case:
+            return any(may_match_under(text.lower(), prefix.lower()) for text in texts)
+        return any(may_match_under(text, prefix) for text in texts)
 
     def _meets(self, value: str, context: Mapping[str, str]) -> bool:
         matches = self._last.get(value)
@@ -246,7 +270,7 @@ def with_slashless_values(
 ) -> Condition:
     """Add the form that also lists the keys and prefixes without their leading slash."""
     texts = []
-    if condition.key == "s3:prefix":
+    if condition.key == PREFIX:
         texts = [without_leading_slash(text) for text in condition.values if text.startswith("/")]
     elif condition.key == COPY_SOURCE:
         texts = [merge_slashes(text) for text in condition.values if names_slash_key(text)]

@@ -33,6 +33,12 @@ def unescape_pattern(pattern: str) -> str:
     return ESCAPE.sub(r"\1", pattern)
 
 
+def may_match_under(pattern: str, prefix: str) -> bool:
+    """False only if ``pattern`` matches no text that starts with ``prefix``."""
+    fixed, *rest = WILDCARD.split(pattern, maxsplit=1)
+    return fixed.startswith(prefix) or (bool(rest) and prefix.startswith(fixed))
+
+
 class Pattern:
     """A wildcard pattern, in which ``*`` matches any characters and ``?`` matches one.
 
@@ -160,8 +166,10 @@ class Template:
 
     def pattern(self, context: Mapping[str, str]) -> Pattern | None:
         """Return the pattern with its values, if ``context`` has one for each variable."""
-        if any(key not in context for key in self.keys):
-            return None
+        return self.filled(context) if all(key in context for key in self.keys) else None
+
+    def filled(self, context: Mapping[str, str]) -> Pattern | None:
+        """Return the pattern for a request with ``context``, or None if it can match no key."""
         filled = self._fill(context, KEY_BYTES_MAX)
         return None if filled is None else Pattern(filled)
 
