@@ -40,7 +40,7 @@ from sos.s3.access.acl import accounts_in, is_public
 from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.binding import bind_principals, find_account
 from sos.s3.access.policy.parser import parse_bucket_policy
-from sos.s3.documents.create_bucket import initial_settings
+from sos.s3.documents.create_bucket import new_bucket_settings
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.handlers.bucket_config import stored_setting
 from sos.s3.protocol.metadata import (
@@ -49,6 +49,7 @@ from sos.s3.protocol.metadata import (
     parse_redirect_location,
     parse_storage_class,
 )
+from sos.s3.settings import S3Settings
 from sos.service.ingest.messages import (
     BucketInfo,
     BucketLookup,
@@ -187,10 +188,10 @@ def _check_headers(headers: StoredHeaders) -> None:
 class BucketImports:
     """Creates and configures the buckets of an import, on behalf of their owners."""
 
-    def __init__(self, buckets: BucketService, clock: Clock, *, opens_new_buckets: bool) -> None:
+    def __init__(self, buckets: BucketService, clock: Clock, s3: S3Settings) -> None:
         self._buckets = buckets
         self._clock = clock
-        self._opens_new_buckets = opens_new_buckets
+        self._s3 = s3
 
     async def find(self, session: CatalogSession, name: str) -> BucketLookup:
         """Return the bucket with its settings, if it exists."""
@@ -215,7 +216,7 @@ class BucketImports:
                 access_key=operator,
                 bucket=new.name,
                 created_ms=self._clock.wall_ms() if new.created_ms is None else new.created_ms,
-                settings=initial_settings("", "", is_open=self._opens_new_buckets),
+                settings=new_bucket_settings(self._s3),
             )
         )
         if created is Rejection.BUCKET_ALREADY_EXISTS:

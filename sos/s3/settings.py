@@ -15,7 +15,8 @@ class S3Settings:
     website_port: int = 0  # 0 if the node serves no websites
     website_domains: tuple[str, ...] = ()
     scheme: str = "http"  # of the S3 port
-    opens_new_buckets: bool = False  # new buckets get ACLs and no public access block
+    opens_new_buckets: bool = False  # new buckets accept public ACLs and public policies
+    ignores_public_acls: bool = False  # those new buckets get IgnorePublicAcls
     superset: bool = False  # also accept what RFC 9110 and 9112 allow and AWS refuses
     any_region: bool = False  # accept signatures for every region name, not only for ``region``
     minio_compat: bool = False  # also accept what MinIO accepts and AWS refuses

@@ -23,7 +23,9 @@ from tests.support.s3.raw_client import Credentials
 
 AWS = S3Settings()
 ANY_REGION = S3Settings(any_region=True)
-MINIO = S3Settings(minio_compat=True, superset=True, opens_new_buckets=True)
+MINIO = S3Settings(
+    minio_compat=True, superset=True, opens_new_buckets=True, ignores_public_acls=True
+)
 ORIGIN = "http://localhost:3000"
 SSE_C = sse_c(b"k" * 32)
 NUMBERS = itertools.count()
@@ -216,14 +218,13 @@ def test_new_bucket_accepts_public_acls_and_policies_in_minio_mode(start):
     site, s3, bucket = start(MINIO)
     s3.put_object(Bucket=bucket, Key="public", Body=b"a", ACL="public-read")
     s3.put_object(Bucket=bucket, Key="private", Body=b"b")
-    assert anonymous(site, "GET", f"/{bucket}/public").body == b"a"
-    assert anonymous(site, "GET", f"/{bucket}/private").status == 403
-    block = {"IgnorePublicAcls": True}
-    s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
-    s3.put_object(Bucket=bucket, Key="public", Body=b"a", ACL="public-read")
     assert anonymous(site, "GET", f"/{bucket}/public").status == 403
     s3.put_bucket_policy(Bucket=bucket, Policy=policy(bucket))
     assert anonymous(site, "GET", f"/{bucket}/private").body == b"b"
+    s3.delete_bucket_policy(Bucket=bucket)
+    s3.delete_public_access_block(Bucket=bucket)
+    assert anonymous(site, "GET", f"/{bucket}/public").body == b"a"
+    assert anonymous(site, "GET", f"/{bucket}/private").status == 403
 
 
 def test_following_the_hints_resolves_the_errors(start):

@@ -62,7 +62,7 @@ from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.public_read import PublicAccess, public_access
 from sos.s3.access.rules_cache import read_rules
-from sos.s3.documents.create_bucket import initial_settings
+from sos.s3.documents.create_bucket import new_bucket_settings
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import has_same_statements, unconfirmed_names
 from sos.s3.protection.description import describe
@@ -175,7 +175,7 @@ class Buckets:
             if view.bucket(name) is not None:
                 return False
             signer = signer_for(view, owner)
-        settings = initial_settings("", "", is_open=self._s3.opens_new_buckets)
+        settings = new_bucket_settings(self._s3)
         if policy:
             settings = ((BucketSetting.POLICY, policy), *settings)
         command = CreateBucket(

@@ -59,8 +59,7 @@ def open_bulk(
         find_original=gateway.peer_rows.find_original,
         minio_settings=provisioning.stored_settings if provisioning else {},
     ).serve(server)
-    opens_new_buckets = gateway.config.s3.new_bucket_acl == "open"
-    buckets = BucketImports(services.buckets, services.clock, opens_new_buckets=opens_new_buckets)
+    buckets = BucketImports(services.buckets, services.clock, s3_settings(gateway.config))
     IngestRoutes(services, buckets).serve(server)
     MissingRoutes(gateway, services).serve(server)
     server.add_route("mirror.compare", partial(_compare_mirror, gateway, services))

@@ -32,7 +32,8 @@ from sos.host.filesystem import files, lookup
 from sos.host.filesystem.path_events import folder_events
 from sos.host.storage.disk import SystemDisk
 from sos.minio.volume.drives import is_ordinary_bucket
-from sos.s3.documents.create_bucket import initial_settings
+from sos.node.gateway_wiring.s3_settings import s3_settings
+from sos.s3.documents.create_bucket import new_bucket_settings
 from sos.s3.routing.target import Target
 from sos.service.catalog_access.client import CatalogClient
 
@@ -84,7 +85,7 @@ class _Volume:
         self.path = path
         self._kept = frozenset(config.provisioning.kept_folders)
         self._other_store = _other_store(path, config)
-        self._is_open = config.s3.new_bucket_acl == "open"
+        self._bucket_settings = new_bucket_settings(s3_settings(config))
         self._catalog = catalog
         self._clock = clock
         self._seldom = RateLimitedLog(clock)
@@ -140,7 +141,7 @@ class _Volume:
             access_key=self._catalog.peek(lambda view: signer_for(view, view.root_key().account)),
             bucket=name,
             created_ms=self._clock.wall_ms(),
-            settings=initial_settings("", "", is_open=self._is_open),
+            settings=self._bucket_settings,
         )
         if not isinstance(await self._catalog.propose(command), Rejection):
             log.info("core.bucket.created", bucket=name)

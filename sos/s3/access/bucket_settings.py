@@ -47,8 +47,8 @@ BLOCK_FLAGS: Final = (
 # --- errors ---------------------------------------------------------------------------------------
 # These texts describe a bucket's configuration: use them only after the request is authorized.
 OPEN_NEW_BUCKETS_HINT: Final = (
-    "Nodes started with --s3-new-bucket-acl open or --s3-compat minio create buckets with ACLs"
-    " enabled and without a public access block."
+    "Nodes started with --s3-new-bucket-acl open create buckets with ACLs enabled and without a"
+    " public access block. With --s3-compat minio, new buckets accept public ACLs and ignore them."
 )
 
 

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.acl import is_public
-from sos.s3.access.bucket_settings import OPEN_NEW_BUCKETS_HINT, REMOVED, Ownership, ownership_of
+from sos.s3.access.bucket_settings import (
+    OPEN,
+    OPEN_NEW_BUCKETS_HINT,
+    REMOVED,
+    Ownership,
+    ownership_of,
+    pack_block,
+)
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, Tags, parse_tag_nodes
 from sos.s3.errors import (
     IllegalLocationConstraintException,
@@ -15,10 +22,8 @@ from sos.s3.errors import (
     InvalidLocationConstraint,
 )
 from sos.s3.protocol.xml import local_name, parse_document
+from sos.s3.settings import S3Settings
 from sos.shared.canned_acls import OWNER_ONLY_ACLS
-
-if TYPE_CHECKING:
-    from sos.s3.settings import S3Settings
 
 _ANY_REGION_HINT: Final = "Nodes started with --s3-any-region true accept every constraint."
 _NEEDS_OWNERSHIP: Final = (
@@ -80,14 +85,21 @@ def check_location(constraint: str | None, settings: S3Settings) -> None:
 def initial_settings(
     acl: str, ownership: str, *, is_open: bool
 ) -> tuple[tuple[BucketSetting, bytes], ...]:
+    """Return the settings to store with a fork."""
+    return new_bucket_settings(S3Settings(opens_new_buckets=is_open), acl, ownership)
+
+
+def new_bucket_settings(
+    s3: S3Settings, acl: str = "", ownership: str = ""
+) -> tuple[tuple[BucketSetting, bytes], ...]:
     """Return the settings to store with a new bucket.
 
     A bucket with AWS's defaults since 2023 (no ACLs, public access blocked) needs none. ``acl`` and
-    ``ownership`` come from the request, and are empty if it omits them. ``is_open`` reflects the
-    setting ``s3.new_bucket_acl``.
+    ``ownership`` come from the request, and are empty if it omits them.
 
     Raises: InvalidBucketAclWithObjectOwnership, InvalidBucketAclWithBlockPublicAccessError.
     """
+    is_open = s3.opens_new_buckets
     default = Ownership.WRITER if is_open else Ownership.ENFORCED
     owners = Ownership(ownership) if ownership else default
     has_acl = acl not in OWNER_ONLY_ACLS
@@ -107,7 +119,8 @@ def initial_settings(
     if owners is not Ownership.ENFORCED:
         settings.append((BucketSetting.OWNERSHIP, owners.value.encode()))
     if is_open:
-        settings.append((BucketSetting.PUBLIC_ACCESS_BLOCK, REMOVED))
+        block = pack_block(OPEN._replace(ignore_acls=True)) if s3.ignores_public_acls else REMOVED
+        settings.append((BucketSetting.PUBLIC_ACCESS_BLOCK, block))
     if has_acl:
         settings.append((BucketSetting.ACL, acl.encode()))
     return tuple(settings)

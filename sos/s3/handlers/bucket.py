@@ -14,7 +14,7 @@ from sos.s3.documents.create_bucket import (
     BucketConfiguration,
     check_location,
     has_initial_settings,
-    initial_settings,
+    new_bucket_settings,
     parse_create_bucket,
 )
 from sos.s3.documents.subresources import render_subresource, states_default
@@ -82,9 +82,7 @@ class BucketHandlers:
         exchange.account_authorization.add_configuration(asked)
         bucket = operation.bucket
         acl = await self._first_acl(exchange, operation.acl)
-        settings = initial_settings(
-            acl, operation.ownership, is_open=self._settings.opens_new_buckets
-        )
+        settings = new_bucket_settings(self._settings, acl, operation.ownership)
         if operation.has_lock:
             settings += ((BucketSetting.OBJECT_LOCK, pack_retention(None)),)
         if asked.tags:

@@ -170,10 +170,11 @@ def test_created_bucket_has_the_settings_of_minio_mode(tmp_path):
         s3.create_bucket(Bucket="by-s3")
         run_json(node, "bucket", "create", "by-cli")
         run_json(node, "bucket", "public", "by-cli")
-        assert "public ACL" in run(node, "bucket", "private", "by-cli").stderr
+        run_json(node, "bucket", "private", "by-cli")
 
         for name in ("by-s3", "by-cli"):
-            assert "NoSuch" in error_code(s3.get_public_access_block, Bucket=name)
+            block = s3.get_public_access_block(Bucket=name)["PublicAccessBlockConfiguration"]
+            assert [flag for flag in block if block[flag]] == ["IgnorePublicAcls"]
             (rule,) = s3.get_bucket_ownership_controls(Bucket=name)["OwnershipControls"]["Rules"]
             assert rule == {"ObjectOwnership": "ObjectWriter"}
 

@@ -8,7 +8,7 @@ from sos.catalog.schema.model import BucketSetting
 from sos.s3.documents.create_bucket import (
     BucketConfiguration,
     check_location,
-    initial_settings,
+    new_bucket_settings,
     parse_create_bucket,
 )
 from sos.s3.settings import S3Settings
@@ -77,8 +77,9 @@ def test_initial_bucket_settings(
     acl: str, ownership: str, is_open: bool, expected: str | list[BucketSetting]
 ) -> None:
     """ACLs are off and public access is blocked, unless ``s3.new_bucket_acl`` is ``open``."""
+    s3 = S3Settings(opens_new_buckets=is_open)
     if isinstance(expected, str):
-        assert refusal(initial_settings, acl, ownership, is_open=is_open).code == expected
+        assert refusal(new_bucket_settings, s3, acl, ownership).code == expected
     else:
-        found = initial_settings(acl, ownership, is_open=is_open)
+        found = new_bucket_settings(s3, acl, ownership)
         assert [setting for setting, _ in found] == expected
