@@ -41,7 +41,7 @@ def checkout(commit, tree):
     if not package.exists():
         package.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=_UNPACKED) as scratch:
-            unpack(commit, scratch, "sos")
+            _unpack_package(commit, scratch)
             _replace_failing_calls(Path(scratch))
             with suppress(OSError):  # A concurrent test run may have been first.
                 Path(scratch, "sos").rename(package)
@@ -56,8 +56,8 @@ def _replace_failing_calls(tree):
                 module.write_bytes(source.replace(call, equivalent))
 
 
-def unpack(commit, tree, *paths):
-    archive = ["git", "-C", str(REPOSITORY), "archive", commit, *paths]
+def _unpack_package(commit, tree):
+    archive = ["git", "-C", str(REPOSITORY), "archive", commit, "sos"]
     try:
         packed = subprocess.run(archive, capture_output=True, check=True)
         subprocess.run(["tar", "-x", "-C", str(tree)], input=packed.stdout, check=True)
