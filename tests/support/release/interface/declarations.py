@@ -6,6 +6,7 @@ import re
 import msgspec
 from click.testing import CliRunner
 
+from sos.admin.operations.usage import UsageReport
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.cli.commands import sos
@@ -70,6 +71,7 @@ def route_facts():
         yield from _field_facts(f"request POST /iam {name}", action.arguments)
     # These replies have fields that appear only while work is in progress, or that need MinIO.
     yield from _field_facts("reply GET /status", ClusterStatus)
+    yield from _field_facts("reply GET /usage", UsageReport)
     yield from _field_facts("reply POST /disks/drain", DiskRow)
     yield from _field_facts("reply sos import --json, identities", IdentityCounts)
 

@@ -34,6 +34,7 @@ _TRANSIENT = (
     r"scrub.*\.(eta_s|bytes_s)",
     r"^(POST /mirrors|sos mirror (add|create)) .*\.(reached_ms|lag_s)",
     r"disk.*\.drain",
+    r"^GET /usage \$\.\w+(_s|_ms|_bytes)\[\]",  # The steps without a record are null.
 )
 # These are absent unless work is in progress or a node is slow.
 _INCIDENTAL = (

@@ -69,6 +69,12 @@ SETTINGS = (
     ("--let-disks-sleep", "SOS_LET_DISKS_SLEEP", "node.let_disks_sleep", True),
     ("--website", "SOS_WEBSITE", "s3.website", "127.0.0.1:7013"),
     ("--website-domain", "SOS_WEBSITE_DOMAIN", "s3.website_domain", "sites.example.com"),
+    (
+        "--master-key-command",
+        "SOS_MASTER_KEY_COMMAND",
+        "secrets.master_key_command",
+        "cat {directory}/master_key",
+    ),
     (None, "SOS_TLS_KEY_PASSWORD", "secrets.tls_key_password", "test-key-password"),
     *((None, f"SOS_{name.upper()}", f"secrets.{name}", text) for name, text in SECRETS.items()),
     *(
@@ -87,13 +93,16 @@ LEFT_OUT_BY_ROUND = (
         *("node.join", "node.role", "node.tls", "node.https", "node.https_names"),
         *("membership.admit", "s3.region", "s3.compat", "node.single_process"),
         *(f"secrets.{name}_file" for name in SECRETS),
+        "secrets.master_key_command",
     },
     {
         *("node.single_process", "node.seeds", "node.tls_ca", "node.tls_cert", "node.tls_key"),
         *("admin.tls_cert", "admin.tls_key", "s3.any_region", "s3.superset", "s3.new_bucket_acl"),
         *(f"secrets.{name}" for name in SECRETS),
+        "secrets.master_key_command",
     },
-    {key for _, _, key, _ in SETTINGS} - {"node.data", "node.single_process"},
+    {key for _, _, key, _ in SETTINGS}
+    - {"node.data", "node.single_process", "secrets.master_key_command"},
 )
 MACHINE_DEFAULTS = ("node.data", "node.gateways", "node.memory_bytes")
 
@@ -132,7 +141,7 @@ def _effect_facts(rows, file):
     by_variable = _effective(variables=variables)
     by_file = _effective("--config", file)
     for flag, variable, key, text in rows:
-        shown = key.removesuffix("_file")
+        shown = key.removesuffix("_file").removesuffix("_command")
         expected = "set" if key.startswith("secrets.") else json.loads(text)
         for name, found in ((flag, by_flag), (variable, by_variable), ("TOML", by_file)):
             if name and found.get(shown) in (expected, [expected]):

@@ -21,6 +21,7 @@ def run(observer):
         _versioning_and_expiry(admin)
         _pause_lifecycle(admin)
         _settings(admin)
+        _usage(admin)
         _webhooks(admin)
         _feed(admin)
         _trace(admin)
@@ -98,6 +99,11 @@ def _settings(admin):
     admin.json("bucket private", BUCKET)
     admin.call("POST /buckets/private", name=BUCKET)
     admin.metrics("sos_bucket_", "quota_bytes", "quota_used_ratio", "snapshots", "retained_bytes")
+
+
+def _usage(admin):
+    admin.call_until("GET /buckets/ranking", lambda reply: reply["growing"], range="day")
+    admin.call("GET /buckets/usage", name=BUCKET)
 
 
 def _webhooks(admin):

@@ -106,6 +106,9 @@ def _is_settled(status):
 def _monitor(admin):
     admin.json("scrub --now")
     admin.run_until_success("member may-stop", admin.node.name)
+    _may_stop(admin, case="healthy")
+    admin.json("cluster accept-clock", "--yes")
+    admin.call("POST /cluster/accept-clock")
     admin.wait_status(_is_settled, "the status is complete")
     for command in ("status", "scrub", "member list"):
         admin.json(command)
@@ -114,6 +117,11 @@ def _monitor(admin):
     )
     admin.run("member remove", "unknown", case="unknown member", code=1)
     admin.observer.run("verify", admin.node.data, case="running node", code=2)
+
+
+def _may_stop(admin, case):
+    reply = request(admin.node, f"GET /may-stop/{admin.node.name}")
+    admin.observer.record_reply("GET /may-stop/NAME", case, reply)
 
 
 def _authentication(observer, node):
@@ -152,6 +160,8 @@ def _lose_member(admin, lost):
     admin.json("status", case=case)
     admin.json("doctor", case=case, code=1)
     admin.json("member may-stop", admin.node.name, case=case, code=1)
+    _may_stop(admin, case)
+    admin.call_until("GET /usage", lambda reply: reply["missing"] and reply["totals"]["requests"])
     observer.json("verify", lost.data, case="intact")
     (lost.data / "identity").write_text("damaged")
     observer.json("verify", lost.data, case="damaged", code=1)
