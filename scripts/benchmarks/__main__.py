@@ -53,7 +53,7 @@ SCENARIOS = {
     "idle": "the CPU time, wake-ups, writes and memory of idle stores, and the next request",
     "failover": "the pause in writes after the leader is frozen or killed",
     "fixtures": "the start of a process's first and second sos.testing.Cluster",
-    "commands": "the CPU time of `sos status` and four listings, beside release 0.8.0",
+    "commands": "the CPU time of `sos status` and four listings, beside release 0.9.0",
     "listing": "pages of 1,000 keys",
     "large_ranges": "the CPU time of open and closed ranges of an object with 10,000 parts",
     "versions": "the CPU time of operations on a key with 10,000 and 100,000 versions",

@@ -17,7 +17,7 @@ from benchmarks import launchers, lineup
 from benchmarks.figures import Figures, Options
 from benchmarks.local_store import BUCKET, Layout, LocalStore
 
-_STORES: Final = ("sos", "commit:62dc7bf5")  # Release 0.8.0 is the baseline.
+_STORES: Final = ("sos", "commit:c99c1826")  # Release 0.9.0 is the baseline.
 _USER: Final = "bench-user"
 _SNAPSHOT: Final = "bench-snapshot"
 # Each command, and a text that its output must contain.

@@ -21,7 +21,7 @@ from benchmarks.usage import cpu_s, process_tree
 from sos.base.limits import KIB
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.release.features import admin
 from tests.support.s3 import raw_client
 from tests.support.s3.load_client import Connection, Credentials
@@ -64,7 +64,7 @@ def measure(figures: Figures, options: Options) -> None:
         Cluster(options.directory / "old", count=1, test_mode=False) as released,
     ):
         new, old = current.nodes[0], released.nodes[0]
-        old.program = checkout(RELEASE_0_8_0, source)
+        old.program = checkout(RELEASE_0_9_0, source)
         current.start(ready_s=_READY_S)
         released.start(ready_s=_READY_S)
         _create_users(new, max(1, int(_USERS * options.scale)))
@@ -72,12 +72,12 @@ def measure(figures: Figures, options: Options) -> None:
             UserName="user-0", PolicyArn="arn:aws:iam::aws:policy/read-write"
         )
         senders = [
-            _Sender("root key of 0.8.0", "", old, _ROOT_KEY),
-            _Sender("root key", "root key of 0.8.0", new, _ROOT_KEY),
+            _Sender("root key of 0.9.0", "", old, _ROOT_KEY),
+            _Sender("root key", "root key of 0.9.0", new, _ROOT_KEY),
             _session("session for one table", new, policy(*_TABLE)),
             _session("session with a condition", new, policy(_CONDITIONAL)),
-            _Sender("plain key of 0.8.0", "", old, _plain_key(old)),
-            _Sender("plain key", "plain key of 0.8.0", new, _plain_key(new)),
+            _Sender("plain key of 0.9.0", "", old, _plain_key(old)),
+            _Sender("plain key", "plain key of 0.9.0", new, _plain_key(new)),
         ]
         for node in (new, old):
             _store_objects(node)

@@ -20,7 +20,7 @@ from benchmarks.backup import Cost, fill, measure_command, new_cluster
 from benchmarks.figures import Figures, Options
 from sos.base.limits import KIB
 from tests.support.cluster import backups
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.s3.load_client import Connection, Credentials
 from tests.support.s3.minio import PROGRAM, Store, serve_minio
 
@@ -53,7 +53,7 @@ def _measure_time(figures: Figures, options: Options) -> None:
     """Import small objects from MinIO, where listings have their largest share of the time."""
     directory, count = options.directory, max(50, int(5000 * options.scale))
     (directory / "release").mkdir()
-    trees = {"this checkout": ROOT, "last release": checkout(RELEASE_0_8_0, directory / "release")}
+    trees = {"this checkout": ROOT, "last release": checkout(RELEASE_0_9_0, directory / "release")}
     for tree in trees.values():
         compileall.compile_dir(tree / "sos", quiet=1)
     label = f"import of {count:,} x 4 KiB from MinIO"

@@ -22,7 +22,7 @@ from benchmarks.figures import Figures, Options
 from sos.base.limits import KIB, MIB
 from tests.support.cluster.balancing import set_replicas
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 
 _NEW, _OLD = "this checkout", "last release"
 _MODES: Final = {"plain": None, "SSE-S3": "AES256"}
@@ -36,7 +36,7 @@ _START_S: Final = 120.0
 
 def measure(figures: Figures, options: Options) -> None:
     (release := options.directory / "release").mkdir()
-    trees = {_NEW: ROOT, _OLD: checkout(RELEASE_0_8_0, release)}
+    trees = {_NEW: ROOT, _OLD: checkout(RELEASE_0_9_0, release)}
     with ExitStack() as stack:
         clusters = {
             name: _start(stack, options.directory / f"cluster{number}", tree)

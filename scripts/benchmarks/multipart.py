@@ -17,7 +17,7 @@ from benchmarks.usage import cpu_s, process_tree
 from sos.base.limits import MIB
 from tests.support.cluster.identity import aws_client
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 
 _PART_MIB: Final = 8
 _PARTS: Final = 20
@@ -27,7 +27,7 @@ _READY_S: Final = 120  # The release has no bytecode yet.
 def measure(figures: Figures, options: Options) -> None:
     """Upload one file to each version in turn, on three nodes and then on one."""
     (source := options.directory / "source").mkdir()
-    released = checkout(RELEASE_0_8_0, source)
+    released = checkout(RELEASE_0_9_0, source)
     size_mib = _PART_MIB * max(2, int(_PARTS * options.scale))
     (file := options.directory / "file").write_bytes(os.urandom(size_mib * MIB))
     for count, nodes in ((3, "three nodes"), (1, "one node")):
@@ -42,7 +42,7 @@ def measure(figures: Figures, options: Options) -> None:
                 cluster.start(ready_s=_READY_S)
                 aws_client(cluster.nodes[0], "s3").create_bucket(Bucket="bench")
                 _upload(cluster, file, "warm-up")
-            turns = [(nodes, new), (f"{nodes} of 0.8.0", old)]
+            turns = [(nodes, new), (f"{nodes} of 0.9.0", old)]
             for run in range(options.runs):
                 for name, cluster in turns:
                     took_s, used_s = _upload(cluster, file, str(run))

@@ -21,7 +21,7 @@ from benchmarks.usage import cpu_s, process_tree
 from sos.base.limits import KIB
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import metric
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.s3.load_client import Connection, Credentials
 
 _KEYS: Final = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
@@ -37,7 +37,7 @@ _WARM_UP_S: Final = 0.3
 def measure(figures: Figures, options: Options) -> None:
     """Measure both releases, without and with the writes, once in each run."""
     (source := options.directory / "source").mkdir()
-    programs = {"this checkout": ROOT, "last release": checkout(RELEASE_0_8_0, source)}
+    programs = {"this checkout": ROOT, "last release": checkout(RELEASE_0_9_0, source)}
     with ExitStack() as stack:
         sides: list[tuple[str, Cluster]] = []
         for side, program in programs.items():  # A cluster's ports are taken only once it runs.

@@ -34,7 +34,7 @@ from sos.catalog.store.writer import RowWriter
 from tests.support.cluster import balancing
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.cluster.objects import BUCKET, blobs_on_disk, make_bucket
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.s3.load_client import Connection, Credentials
 from tests.support.samples.catalog import NODES, formation
 
@@ -47,7 +47,7 @@ _LINKS_MAX: Final = 50_000  # Hard links stand in for blob files, and ext4 limit
 def measure(figures: Figures, options: Options) -> None:
     directory, count = options.directory, max(50, int(_BLOBS * options.scale))
     (directory / "release").mkdir()
-    trees = {"this checkout": ROOT, "last release": checkout(RELEASE_0_8_0, directory / "release")}
+    trees = {"this checkout": ROOT, "last release": checkout(RELEASE_0_9_0, directory / "release")}
     for tree in trees.values():
         compileall.compile_dir(tree / "sos", quiet=1)
     _measure_memory(figures, options, trees)

@@ -9,9 +9,20 @@ from inspect import signature
 import pytest
 
 from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0, checkout
+from tests.support.cluster.releases import (
+    RELEASE_0_6_0,
+    RELEASE_0_7_0,
+    RELEASE_0_8_0,
+    RELEASE_0_9_0,
+    checkout,
+)
 
-RELEASES = {"0.6.0": RELEASE_0_6_0, "0.7.0": RELEASE_0_7_0, "0.8.0": RELEASE_0_8_0}
+RELEASES = {
+    "0.6.0": RELEASE_0_6_0,
+    "0.7.0": RELEASE_0_7_0,
+    "0.8.0": RELEASE_0_8_0,
+    "0.9.0": RELEASE_0_9_0,
+}
 
 
 @pytest.mark.parametrize("name", ["provision.py", "rollout.py"])

@@ -2,6 +2,7 @@
 
 import pytest
 
+from sos.base.features import LEVEL
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.fragments import WAIT_S
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY
@@ -94,7 +95,10 @@ def test_upgraded_drives_can_go_back_until_the_level_is_raised(machine, old):
         until(lambda: is_reminded(node), "the doctor names the step", WAIT_S)
         level = node.status()["level"]
         assert level in (13, 14)  # 0.6.0 may have been stopped before it adopted 14.
-        assert run_json(node, "cluster", "raise-level", "--yes") == {"previous": level, "level": 21}
+        assert run_json(node, "cluster", "raise-level", "--yes") == {
+            "previous": level,
+            "level": LEVEL,
+        }
         until(lambda: is_encoded_on_arrival(s3, node), "uploads are encoded", WAIT_S)
 
 

@@ -22,6 +22,7 @@ from tests.support.cluster.releases import (
     RELEASE_0_6_0,
     RELEASE_0_7_0,
     RELEASE_0_8_0,
+    RELEASE_0_9_0,
     checkout,
 )
 from tests.support.samples.catalog import create_bucket, formation
@@ -69,6 +70,7 @@ RELEASES = {
     "0.6.0": (RELEASE_0_6_0, 14),
     "0.7.0": (RELEASE_0_7_0, 16),
     "0.8.0": (RELEASE_0_8_0, 20),
+    "0.9.0": (RELEASE_0_9_0, 21),
 }
 
 

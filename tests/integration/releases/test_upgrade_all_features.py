@@ -19,6 +19,7 @@ from tests.support.cluster.releases import (
     RELEASE_0_6_0,
     RELEASE_0_7_0,
     RELEASE_0_8_0,
+    RELEASE_0_9_0,
     checkout,
 )
 from tests.support.release.features import Clients, Dataset, admin, run_sos
@@ -77,8 +78,8 @@ def wait_for_doctor(cluster, tree, node):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "release",
-    [RELEASE_0_2_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0],
-    ids=["0.2.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"],
+    [RELEASE_0_2_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0, RELEASE_0_9_0],
+    ids=["0.2.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
 )
 @pytest.mark.long_except("0.5.0")
 def test_every_feature_survives_a_rolling_upgrade(tmp_path, release):

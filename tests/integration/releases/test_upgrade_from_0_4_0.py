@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from sos.base.features import LEVEL
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import have_equal_digests, referenced_blobs
 from tests.support.cluster.operator import refusal, run_json
@@ -124,5 +125,5 @@ def test_new_operations_wait_for_the_last_member_and_then_work_on_old_objects(tm
                 "the last delete releases the parts",
             )
             raised = run_json(last, "cluster", "raise-level", "--yes")
-            assert raised == {"previous": 9, "level": 21}
+            assert raised == {"previous": 9, "level": LEVEL}
             cluster.wait(lambda: have_equal_digests(cluster), "all members agree")

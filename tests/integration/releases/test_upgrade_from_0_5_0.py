@@ -5,6 +5,7 @@ import compileall
 import pytest
 from botocore.exceptions import ClientError
 
+from sos.base.features import LEVEL
 from tests.support.cluster.balancing import is_balanced, set_replicas
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import REPOSITORY, Cluster
@@ -142,7 +143,7 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
         upgrade.restart(last, REPOSITORY)
         assert last.status()["level"] == 9
         run_json(last, "user", "create", "ann", "--policy", "read-write", "--no-key")
-        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 11, "level": 21}
+        assert run_json(last, "cluster", "raise-level", "--yes") == {"previous": 11, "level": LEVEL}
         key = aws_client(last, "iam").create_access_key(UserName="ann")["AccessKey"]
         session = aws_client(second, "sts", key).get_session_token()["Credentials"]
         upgrade.restart(first, REPOSITORY)

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from sos.base.features import LEVEL, LEVEL_TEAMS, LIMITS_BELOW
+from sos.base.features import LEVEL, LEVEL_TEAMS, LEVEL_TRUSTED_TIME, LIMITS_BELOW
 from sos.catalog.store.checkpoints import read_records
 from tests.support.cluster import backups
 from tests.support.cluster.checkpoints import ALWAYS_SLOW, Writer
@@ -145,7 +145,7 @@ def test_queue_is_refused_until_no_member_runs_0_8_0(tmp_path, old):
         stop(cluster, last)
         start_upgraded(cluster, last)
         until(lambda: run(first, *words).exit_code == 0, "the queue is accepted", WAIT_S)
-        wait_level(last, LEVEL)
+        wait_level(last, LEVEL_TRUSTED_TIME)
 
 
 def test_new_cluster_is_never_reminded(tmp_path):

@@ -447,6 +447,7 @@ ALL_COMMANDS |= {
     "raise_level_19": RaiseLevel(level=19),
     "raise_level_20": RaiseLevel(level=20),
     "raise_level_21": RaiseLevel(level=21),
+    "raise_level_22": RaiseLevel(level=22),
     "set_lifecycle_progress": SetLifecycleProgress(
         bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
     ),

@@ -16,16 +16,7 @@ from sos.s3.routing.registry import DECLARATIONS
 RELEASED = Path(__file__).parents[1] / "golden" / "released_actions.json"
 BY_HANDLER = "(the handler decides)"
 # What released actions have gained since. Each entry needs a line in the upgrade notes.
-GAINED = {
-    BY_HANDLER: ["GET /usage"],
-    "sos:adminbuckets": ["GET /buckets/ranking", "GET /buckets/usage"],
-    "s3:getbuckettagging": ["ListTagsForResource"],
-    "s3:putbuckettagging": ["TagResource", "UntagResource"],
-    "s3:getobject": ["ListObjectAnnotations ?annotation"],
-    "s3:getobjectversion": ["ListObjectAnnotations ?annotation of a version"],
-    "s3:getbucketabac": ["GetSubresource ?abac"],
-    "s3:putbucketabac": ["PutSubresource ?abac"],
-}
+GAINED = {}
 
 
 def s3_operations():

@@ -91,7 +91,7 @@ def test_wildcard_cannot_hide_a_later_action_from_older_nodes():
 
 
 def test_released_levels_gain_no_key():
-    levels = [key.level for key in LATER_KEYS.values() if key.level <= 20]
+    levels = [key.level for key in LATER_KEYS.values() if key.level <= 21]
     assert sorted(levels) == [11] * 8 + [16] * 5
     assert len(KEYS) == 55
 
