@@ -187,6 +187,7 @@ def _settings(
             "AWS_CA_BUNDLE": os.environ.get("AWS_CA_BUNDLE", ""),
         }
         settings = settings_from_environment(url, variables)
+        settings.keys.origin = "the root key"  # The user has not set these variables.
     return replace(settings, tls=tls or settings.tls)
 
 
