@@ -91,7 +91,7 @@ class Handlers:
             ResourceTagHandlers(buckets, checker),
             ListingHandlers(buckets, checker, cluster, settings, clock),
             ChangeHandlers(services.changes, checker, cluster),
-            SnapshotHandlers(services.snapshots, checker, settings),
+            SnapshotHandlers(services.snapshots, checker, settings, clock),
             MirrorHandlers(services, checker, settings.kms_key, clock),
             ObjectReadHandlers(reader, checker, cluster, clock, minio_compat=settings.minio_compat),
             ObjectWriteHandlers(

@@ -78,6 +78,14 @@ def encryption_refusal(
     return None
 
 
+def sharing_refusal(
+    view: CatalogView, bucket: BucketRecord, encryption: Encryption | None
+) -> Rejection | None:
+    """Like ``encryption_refusal``, for an undo or a rollback, which cannot encrypt a body."""
+    refusal = encryption_refusal(view, bucket, encryption)
+    return Rejection.SOURCE_IN_CLEAR if refusal is Rejection.ENCRYPTION_REQUIRED else refusal
+
+
 def upload_encryption_refusal(
     view: CatalogView, bucket: BucketRecord, upload: UploadRecord
 ) -> Rejection | None:

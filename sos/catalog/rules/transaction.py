@@ -7,7 +7,8 @@ and the quota. Every check sees the state before the transaction.
   headers and tags. The time, ACL and default retention are those of a new object.
 - Sharing cannot change the encryption. The rule therefore refuses an SSE-C source, and an
   unencrypted source where a default requires encryption.
-- An undo also shares bytes. It keeps their encryption in any case, because the key had them before.
+- An undo also shares bytes, and obeys the encryption settings as a rollback does. Below feature
+  level 22, apply must decide as older members do, so only the gateway checks that.
 - The quota applies to the net change. It never refuses a delete marker.
 - Copies take no space, so the rule limits the size of all versions to 256 PiB. A counter that
   overflowed would stop every node.
@@ -18,12 +19,17 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import assert_never
 
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import TOTAL_BYTES_MAX
 from sos.catalog.rules.access_keys import owner_of_object, ownership_refusal
 from sos.catalog.rules.blob import decide_body, size_of
 from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.conditions import key_allows, source_allows
-from sos.catalog.rules.encryption_default import encryption_refusal, requires_encryption
+from sos.catalog.rules.encryption_default import (
+    encryption_refusal,
+    requires_encryption,
+    sharing_refusal,
+)
 from sos.catalog.rules.invocation import TRANSIENT_REJECTIONS
 from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.registry import rule_for
@@ -268,12 +274,10 @@ class _Planner:
             return Rejection.SOURCE_PRECONDITION_FAILED
         if copy.source == copy.key:
             return Rejection.SELF_COPY_WITHOUT_CHANGE
-        if source.encryption is None:
-            if self._requires_encryption:
-                return Rejection.SOURCE_IN_CLEAR
-        elif source.encryption.mode is EncryptionMode.SSE_C:
+        if source.encryption is not None and source.encryption.mode is EncryptionMode.SSE_C:
             return Rejection.SOURCE_HAS_CUSTOMER_KEY
-        return self._shared(source, copy.acl)
+        refusal = sharing_refusal(self._view, self._bucket, source.encryption)
+        return refusal or self._shared(source, copy.acl)
 
     def _undo(self, undo: UndoKey) -> ObjectRecord | Rejection | None:
         earlier = find_earlier(self._view, self._bucket, undo)
@@ -284,7 +288,13 @@ class _Planner:
         if undo.removes_marker:
             current = self._change.current(undo.key)
             return current if is_below_marker(earlier, current) else Rejection.SOURCE_CHANGED
-        return None if earlier.record is None else self._shared(earlier.record, undo.acl)
+        if earlier.record is None:
+            return None
+        if self._view.level() >= LEVEL_SAFE_DEFAULTS and (
+            refusal := sharing_refusal(self._view, self._bucket, earlier.record.encryption)
+        ):
+            return refusal
+        return self._shared(earlier.record, undo.acl)
 
     def _shared(self, source: ObjectRecord, acl: str) -> ObjectRecord:
         """Return a new version that references the bytes of ``source``."""

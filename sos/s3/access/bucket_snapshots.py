@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Final, NoReturn
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind
 from sos.s3.access.actions import DELETE, GET, LIST, PUT, PUT_TAGGING, Permission
-from sos.s3.access.decisions import decide
+from sos.s3.access.decisions import Decision, decide
 from sos.s3.access.permissions import BucketRules, is_denied, may, may_list_key
 from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.restored_objects import OBJECT_KEYS
 from sos.s3.access.whole_prefix import decide_on_prefix
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
@@ -26,6 +27,7 @@ _ON_EVERY_KEY: Final[dict[type, tuple[str, ...]]] = {
     ops.ForkBucket: _READ,
     ops.RollbackBucket: (*_READ, PUT, PUT_TAGGING, DELETE),
 }
+_RESTORING: Final = (PUT, PUT_TAGGING)  # ``rollbacks`` decides these again for each object.
 _TAKE_OWNERSHIP: Final = "s3:putbucketownershipcontrols"
 PUT_WEBSITE: Final = "s3:putbucketwebsite"
 # Pausing needs this action, because a caller who has it could also disable the rules.
@@ -41,8 +43,7 @@ def check_snapshot_operation(
     """Check that the caller could get the same result by ordinary requests. Raises: NotAllowed."""
     prefix = getattr(operation, "prefix", "")
     for action in _ON_EVERY_KEY.get(type(operation), ()):
-        if not decide_on_prefix(principal, rules, action, prefix, context).is_allowed:
-            _deny(f"{action} on every key that it covers")
+        _check_every_key(action, prefix, principal, rules, context)
     if isinstance(operation, ops.MirrorOperation):
         _check_no_read_is_denied(principal, rules, context)
     if isinstance(operation, ops.DeployWebsite) and is_denied(
@@ -67,14 +68,37 @@ def check_snapshot_operation(
         _deny("s3:listbucket for the key")
 
 
-def may_read_past_of_key(
-    principal: Principal, rules: BucketRules, key: str, context: Mapping[str, str]
-) -> bool:
-    """Whether ``sos:ReadSnapshot`` is granted for ``key``, which counts as the ``s3:prefix``."""
-    permission = Permission(ops.READ_SNAPSHOT, rules.name)
-    if not key or is_denied(principal, rules, permission, context):
-        return False
-    return may(principal, rules, permission, {**context, "s3:prefix": key})
+def _check_every_key(
+    action: str, prefix: str, principal: Principal, rules: BucketRules, context: Mapping[str, str]
+) -> None:
+    if action in _RESTORING:
+        context = context_of_restore(context)
+    elif action == DELETE:
+        context = _without_write_headers(context)
+    deferred = OBJECT_KEYS if action in _RESTORING else ()
+    decision = decide_on_prefix(principal, rules, action, prefix, context, deferred)
+    if not decision.is_allowed:
+        refuse(principal, rules, f"{action} on every key that it covers", decision)
+
+
+def context_of_restore(context: Mapping[str, str]) -> dict[str, str]:
+    """Return the condition keys that all uploads of a rollback share."""
+    return _without_write_headers(context) | {"s3:objectcreationoperation": "true"}
+
+
+def _without_write_headers(context: Mapping[str, str]) -> dict[str, str]:
+    """Remove the headers that a rollback ignores, so that they cannot satisfy a condition."""
+    return {
+        key: text
+        for key, text in context.items()
+        if key == "s3:x-amz-content-sha256" or not key.startswith(("s3:x-amz-", "s3:if-"))
+    }
+
+
+def refuse(principal: Principal, rules: BucketRules, needed: str, decision: Decision) -> NoReturn:
+    """Raise NotAllowed. Only the bucket's own account learns which statement has decided."""
+    is_named = decision.is_explicit_deny and principal.account == rules.owner
+    _deny(f"{needed}, but {decision.reason}" if is_named else needed)
 
 
 def check_cancellation(

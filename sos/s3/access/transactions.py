@@ -6,7 +6,8 @@ condition needs the permissions of a HeadObject.
 
 An undo is the CopyObject of the earlier object from its version or from the history, or else a
 DeleteObject. The copy has the earlier ACL if the caller may set it. A caller who may remove the
-delete marker of a deletion needs only that permission.
+delete marker of a deletion needs only that permission. The reason for a refusal reveals the key's
+past, so only a caller who may read and change the key, and is not denied its history, learns it.
 
 The command carries the access epoch and the versions that were read. If apply finds either changed,
 the handler authorizes all parts again.
@@ -20,6 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.names.snapshot_names import window_alias
+from sos.catalog.rules.encryption_default import sharing_refusal
 from sos.catalog.rules.undo import find_earlier, is_below_marker
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import (
@@ -33,15 +35,17 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, SeenVersion, UndoKey, seen_version
 from sos.s3.access.acl import acl_headers
-from sos.s3.access.policy.context import SSE_KEY, context_of_encryption
+from sos.s3.access.past_objects import PastKeys, check_past, decide_past
+from sos.s3.access.policy.context import ENCRYPTION_CONTEXTS
+from sos.s3.access.restored_objects import context_of_stored
+from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.sigv4 import UNSIGNED
 from sos.s3.error_map import Subject, s3_error_for
-from sos.s3.errors import NoSuchBucket
+from sos.s3.errors import AccessDenied, InvalidRequest, NoSuchBucket, S3Error
 from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.protocol.checksums import DigestPlan
 from sos.s3.protocol.conditional import ANY, UNCONDITIONAL
 from sos.s3.protocol.copy_source import CopySource
-from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
@@ -94,7 +98,11 @@ class TransactionAuthorizer:
         if isinstance(step, DeleteKey):
             return replace(step, own_objects_only=self._delete(view, step.key).own_objects_only)
         if isinstance(step, UndoKey):
-            return self._undo(view, step)
+            try:
+                return self._undo(view, step)
+            except NotAllowed:
+                self._check_may_learn_past(view, step.key)
+                raise
         return self._put(view, step)
 
     def authorize_condition(self, view: View, condition: KeyCondition) -> KeyCondition:
@@ -117,16 +125,18 @@ class TransactionAuthorizer:
 
     def _put(self, view: View, step: PutData) -> PutData:
         tested, condition = self._write_condition(step.key, is_delete=False)
-        put = ops.PutObject(
+        token = self._write(view, self._put_of(step.key, condition), tested, _context_of(condition))
+        return replace(step, acl=token.acl, own_objects_only=token.own_objects_only)
+
+    def _put_of(self, key: str, condition: WriteCondition) -> ops.PutObject:
+        return ops.PutObject(
             bucket=self._bucket,
-            key=step.key,
+            key=key,
             headers=NO_HEADERS,
             condition=condition,
             body=_NO_BODY,
             acl=self._acl,
         )
-        token = self._write(view, put, tested, _context_of(condition))
-        return replace(step, acl=token.acl, own_objects_only=token.own_objects_only)
 
     def _delete(self, view: View, key: str) -> FencingToken:
         tested, condition = self._write_condition(key, is_delete=True)
@@ -139,7 +149,8 @@ class TransactionAuthorizer:
         tested, condition = self._write_condition(step.key, is_delete=False)
         copy = equivalent_copy(self._bucket, step.key, step.source, condition, self._acl)
         source = self._current(view, step.source)
-        token = self._write(view, copy, tested, _context_of(condition) | _context_of_source(source))
+        stored = {} if source is None else context_of_stored(source)
+        token = self._write(view, copy, tested, _context_of(condition) | stored)
         own_objects_only = token.own_objects_only
         if step.is_move:
             self._conditions.setdefault(step.source, []).append(step.source_condition)
@@ -155,8 +166,7 @@ class TransactionAuthorizer:
             raise NotAllowed(NoSuchBucket(self._bucket))
         earlier = find_earlier(view, bucket, step)
         if isinstance(earlier, Rejection):
-            self._head(view, key)  # The reason reveals when the key has changed.
-            raise NotAllowed(s3_error_for(earlier, Subject(bucket=self._bucket, key=key)))
+            raise NotAllowed(undo_error(earlier, self._bucket, key))
         record = earlier.record
         step = replace(step, seen=seen_version(record))
         current = view.object(bucket.bucket_id, key)
@@ -176,9 +186,38 @@ class TransactionAuthorizer:
         if current is not None and not current.is_marker:
             condition = WriteCondition(if_match=current.etag)
         copy = replace(equivalent_copy(self._bucket, key, key, condition, self._acl), source=source)
-        context = _context_of(condition) | _context_of_source(record)
+        context = _context_of(condition) | context_of_stored(record)
         token = self._copy_with_acl(view, copy, record.acl, context)
+        if refusal := sharing_refusal(view, bucket, record.encryption):
+            raise NotAllowed(undo_error(refusal, self._bucket, key))
         return replace(step, acl=token.acl, own_objects_only=token.own_objects_only)
+
+    def _check_may_learn_past(self, view: View, key: str) -> None:
+        """Check that the caller may learn why an undo is refused, whatever the key's past is."""
+        if not self._may_change(view, key):
+            message = "Access Denied: an undo needs the permission to write or delete its key."
+            raise NotAllowed(AccessDenied(message=message))
+        self._head(view, key)
+        bucket = self._lookups.bucket(view, self._bucket)
+        if bucket is not None and bucket.history is not None:
+            rules = read_rules(view, bucket)
+            past = (self._whole.caller.principal, rules, PastKeys(key))
+            context = self._whole.context_for(rules)
+            if decide_past(*past, context).is_explicit_deny:
+                check_past(*past, context)
+
+    def _may_change(self, view: View, key: str) -> bool:
+        if_absent = WriteCondition(if_none_match_any=True)
+        put = self._put_of(key, if_absent)
+        for keys in ENCRYPTION_CONTEXTS:
+            with suppress(NotAllowed):
+                self._write(view, put, None, {**_context_of(if_absent), **keys})
+                return True
+        for version_id in (None, "null"):
+            with suppress(NotAllowed):
+                self._delete_version(view, key, version_id)
+                return True
+        return False
 
     def _copy_with_acl(
         self, view: View, copy: ops.CopyObject, acl: str, context: dict[str, str | None]
@@ -190,7 +229,7 @@ class TransactionAuthorizer:
                 return self._write(view, replace(copy, acl=acl), None, context | requested)
         return self._write(view, copy, None, context)
 
-    def _delete_version(self, view: View, key: str, version_id: str) -> FencingToken:
+    def _delete_version(self, view: View, key: str, version_id: str | None) -> FencingToken:
         delete = ops.DeleteObject(
             bucket=self._bucket, key=key, condition=ALWAYS, version_id=version_id
         )
@@ -234,6 +273,21 @@ class TransactionAuthorizer:
         return None if record is None or record.is_marker else record
 
 
+def undo_error(reason: Rejection, bucket: str, key: str) -> S3Error:
+    """Return the error for an undo that the catalog's rules refuse."""
+    if reason is Rejection.SOURCE_IN_CLEAR:
+        return InvalidRequest(
+            message="The earlier object is not encrypted, which a default now requires. Restore it"
+            " with a copy of its version or from the history, which encrypts it."
+        )
+    if reason is Rejection.CUSTOMER_KEYS_BLOCKED:
+        return AccessDenied(
+            message="Access Denied: the earlier object uses SSE-C, which the bucket now blocks."
+            " Restore it with a copy of its version or from the history, and give the customer key."
+        )
+    return s3_error_for(reason, Subject(bucket=bucket, key=key))
+
+
 def equivalent_copy(
     bucket: str, key: str, source: str, condition: WriteCondition, acl: str
 ) -> ops.CopyObject:
@@ -259,15 +313,4 @@ def _context_of(condition: WriteCondition) -> dict[str, str | None]:
     return {
         "s3:if-match": condition.if_match,
         "s3:if-none-match": ANY if condition.if_none_match_any else None,
-    }
-
-
-def _context_of_source(source: ObjectRecord | None) -> dict[str, str | None]:
-    """Return the policy keys for the encryption and the storage class, which a copy keeps."""
-    if source is None:
-        return {}
-    storage_class = source.headers.storage_class
-    return {
-        SSE_KEY: context_of_encryption(source.encryption).get(SSE_KEY),
-        f"s3:{STORAGE_CLASS_HEADER}": None if storage_class == STANDARD_CLASS else storage_class,
     }

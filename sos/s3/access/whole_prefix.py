@@ -31,17 +31,27 @@ _WILDCARD: Final = re.compile(r"[*?$]")
 
 
 def decide_on_prefix(
-    principal: Principal, rules: BucketRules, action: str, prefix: str, context: Mapping[str, str]
+    principal: Principal,
+    rules: BucketRules,
+    action: str,
+    prefix: str,
+    context: Mapping[str, str],
+    deferred: tuple[str, ...] = (),
 ) -> Decision:
-    """Decide whether policies allow ``action`` on any key under ``prefix``, with any tags."""
+    """Decide whether policies allow ``action`` on any key under ``prefix``, with any tags.
+
+    Conditions on keys that start with one of ``deferred`` are resolved in the caller's favour. The
+    action must then be decided again for each object.
+    """
     start = f"{rules.name}/{prefix}"
     if rules.drops_leading_slash:
         principal = principal.slashless or principal
 
     def resolve(policy: Policy) -> Policy:
+        remaining = (_without(deferred, statement) for statement in policy.covering(action))
         found = (
             _resolved(statement, start, principal.fixed_context)
-            for statement in policy.covering(action)
+            for statement in filter(None, remaining)
         )
         return Policy(name=policy.name, statements=tuple(filter(None, found)))
 
@@ -52,6 +62,19 @@ def decide_on_prefix(
     )
     rules = rules._replace(policy=rules.policy and resolve(rules.policy), acl="")
     return decide_s3(worst_case, rules, Permission(action, rules.name, f"{prefix}*"), context)
+
+
+def _without(deferred: tuple[str, ...], statement: Statement) -> Statement | None:
+    """Drop an Allow's conditions on the ``deferred`` keys, or a Deny that depends on them."""
+    keys = statement.condition_keys
+    uses_deferred = any(key.startswith(deferred) for key in keys)
+    # A later decision about a new object does not know the tags of the object that it replaces.
+    if not uses_deferred or any(key.startswith(EXISTING_TAG_PREFIX) for key in keys):
+        return statement
+    if statement.effect is Effect.DENY:
+        return None
+    others = (test for test in statement.conditions if not test.key.startswith(deferred))
+    return replace(statement, conditions=tuple(others))
 
 
 def _resolved(statement: Statement, start: str, known: Mapping[str, str]) -> Statement | None:

@@ -12,7 +12,7 @@ from sos.base.errors import NotAllowed
 from sos.base.limits import KIB
 from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
 from sos.catalog.schema.transaction import CopyKey, KeyCondition, UndoKey
-from sos.s3.access.transactions import TransactionAuthorizer
+from sos.s3.access.transactions import TransactionAuthorizer, undo_error
 from sos.s3.audit import DONE, ChangeAudit
 from sos.s3.documents.transaction import (
     about_condition,
@@ -295,6 +295,9 @@ def _refusal(
     if result.operation is None:
         return rejected(result.reason, exchange, operation.bucket)
     step = request.steps[result.operation]
+    if isinstance(step, UndoKey):
+        error = undo_error(result.reason, operation.bucket, step.key)
+        return about_step(error, result.operation, step)
     source = step.source if isinstance(step, CopyKey) else ""
     subject = Subject(bucket=operation.bucket, key=step.key, source_key=source)
     error = s3_error_for(result.reason, subject)

@@ -10,7 +10,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
+from sos.base.errors import FeatureNotEnabled, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
@@ -18,6 +18,7 @@ from sos.catalog.rules.history.website_pin import served_snapshot
 from sos.catalog.rules.history.wrong_marks import is_state_unknown
 from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.rules.versions import has_lock, lifecycle
+from sos.catalog.schema.model import ANONYMOUS
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.snapshots import bucket_tasks, history
 from sos.catalog.schema.snapshots.bucket_tasks import (
@@ -33,7 +34,7 @@ from sos.catalog.store.list_past import Cursor, PastPage, list_past
 from sos.service.catalog_access import invocations
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Awaitable, Callable, Iterator
 
     from sos.base.timing.clock import Clock, IdSource
     from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting
@@ -188,9 +189,19 @@ class SnapshotService:
         return await call.session.propose(command)
 
     async def rollback(
-        self, call: BucketCall, name: str, prefix: str, options: TaskOptions
+        self,
+        call: BucketCall,
+        name: str,
+        prefix: str,
+        options: TaskOptions,
+        check_objects: Callable[[], Awaitable[None]],
     ) -> BucketTask | Rejection:
+        """Start a rollback, unless ``check_objects`` raises NotAllowed.
+
+        Clients can write until the start, so the check runs again after it, and can cancel it.
+        """
         self._bodies.check_space()
+        await check_objects()
         command = bucket_tasks.StartRollback(
             access_key=call.access_key,
             bucket=call.bucket,
@@ -202,7 +213,26 @@ class SnapshotService:
         started = await self._start(
             call, command, options, self._attempt(call, "rollback", name, prefix)
         )
+        if isinstance(started, TaskStarted):
+            task = await self._started_task(started.task_id)
+            try:
+                with _after_commit():
+                    await check_objects()
+            except NotAllowed:
+                if await self._revert(task):
+                    raise
         return await self._take_first_steps(started, call.bucket)
+
+    async def _revert(self, task: BucketTask) -> bool:
+        """Cancel a rollback that this request has started, and return whether that was in time."""
+        command = bucket_tasks.CancelTask(
+            access_key=ANONYMOUS, bucket=task.bucket, task_id=task.task_id, is_operator=True
+        )
+        with _after_commit():
+            if isinstance(await self._sessions.internal().propose(command), Rejection):
+                return False
+        await self._take_first_steps(TaskStarted(task_id=task.task_id), task.target)
+        return True
 
     async def fork(
         self,

@@ -10,7 +10,7 @@ from sos.iam.access_levels import access_policy
 from sos.s3.access.acl import ALL_USERS
 from tests.support.cluster.identity import allow
 from tests.support.s3 import snapshots
-from tests.support.s3.transactions import copy, delete, results, transact
+from tests.support.s3.transactions import copy, delete, element, results, transact
 
 endpoint = snapshots.endpoint
 ids = snapshots.ids
@@ -125,6 +125,41 @@ def test_undo_needs_the_rights_of_a_copy_from_the_history(past, ids):
     wrong_id = undo | {"change": "1"}
     assert transact(folder_writer(past, ids), past.name, wrong_id).code == "AccessDenied"
     assert transact(ids.user(snapshots.EVERYTHING), past.name, undo).status == 200
+
+
+def distinct_refusals(past, client, *undos):
+    """Try each undo with its id and with wrong ones, and an undo of a key that never existed."""
+    answers = set()
+    for undo in (*undos, undos[0] | {"key": "out/never"}):
+        for change in (undo["change"], "1", "999999"):
+            response = transact(client, past.name, undo | {"change": change})
+            answers.add((response.code, element(response, "Message").replace(undo["key"], "")))
+    return [code for code, _ in answers]
+
+
+@pytest.mark.parametrize("holder", [keep_history, set_versioning])
+@pytest.mark.parametrize("may_read", [False, True])
+def test_a_refusal_reveals_nothing_about_another_folder(past, ids, holder, may_read):
+    holder(past)
+    document = access_policy("write", (past.name,), ("in/",), has_history=True)
+    reading = [allow(["s3:GetObject", "s3:ListBucket"])] if may_read else []
+    user = ids.user(*json.loads(document)["Statement"], *reading)
+    past.put(past.owner, "out/deleted")
+    change = dict(past.put(past.owner, "out/created", ASK).headers)["x-sos-change"]
+    undos = deleted(past, "out/deleted"), {"op": "undo", "key": "out/created", "change": change}
+    assert distinct_refusals(past, user, *undos) == ["AccessDenied"]
+
+
+def test_a_refusal_reveals_nothing_about_a_denied_history(past, ids):
+    keep_history(past)
+    folder = {"StringLike": {"s3:prefix": "out/*"}}
+    user = ids.user(
+        snapshots.EVERYTHING, allow("sos:ReadSnapshot", Effect="Deny", Condition=folder)
+    )
+    past.put(past.owner, "out/deleted")
+    assert distinct_refusals(past, user, deleted(past, "out/deleted")) == ["AccessDenied"]
+    assert past.ask("POST /BUCKET?sos-rollback&snapshot=s", user).code == "AccessDenied"
+    assert transact(user, past.name, deleted(past, "kept")).status == 200
 
 
 def test_a_folder_writer_reads_the_past_of_its_folder_only(past, ids):

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import boto3
 import pytest
+from botocore.exceptions import ClientError
 
 from sos.client import Client, Put, TaskRefused, UnexpectedResponse
 from tests.support.cluster import operator
@@ -18,6 +19,7 @@ from tests.support.cluster.objects import until
 from tests.support.cluster.shell import output, refusal
 from tests.support.cluster.shell import snapshot_names as names
 from tests.support.s3.boto3_calls import contents
+from tests.support.s3.kms import require_keys
 
 FIRST = {"a b/changed": b"1", "deleted": b"1", "same": b"1"}
 SECOND = {"a b/changed": b"22", "added\x1b": b"333", "same": b"1"}
@@ -188,6 +190,21 @@ def test_mistakes_are_explained_and_change_nothing(node, s3, bucket):
     }.items():
         assert reason in refusal(line.replace("B", bucket)), line
     assert (contents(s3, bucket), names(f"snapshot list {bucket}")) == (SECOND, ["first"])
+
+
+def test_refused_rollback_names_the_object_the_statement_and_the_key_in_use(
+    node, s3, bucket, monkeypatch
+):
+    require_keys(s3, bucket, "sos")
+    with pytest.raises(ClientError, match="statement 1 of the bucket policy"):
+        Client(s3).snapshots(bucket).rollback("first")
+    for name in ("AWS_ENDPOINT_URL_S3", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("SOS_ROOT_SECRET_KEY", ROOT_SECRET_KEY)
+    text = refusal(f"snapshot rollback {bucket} first --yes --prefix del --data {node.data}")
+    assert '"deleted", but statement 1 of the bucket policy denies it' in text
+    assert "AWS_ACCESS_KEY_ID" not in text
+    assert contents(s3, bucket) == SECOND
 
 
 def test_store_that_ignores_the_query_gets_no_request_that_would_delete_the_bucket():

@@ -36,6 +36,7 @@ from sos.catalog.schema.model import AccessKeyId, BlobId, FormationRecord, Membe
 from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.views import View
+from sos.config.master_key import MasterKeys
 from sos.host.cpu import event_loop
 from sos.link.protocol import Barrier, MemberState, NodeState
 from sos.net.tls_state import TlsState
@@ -217,6 +218,7 @@ def serve(
     tls: ssl.SSLContext | None = None,
     is_open: bool = True,
     trusted_proxies: Sequence[str] = (),
+    master_keys: MasterKeys | None = None,
 ) -> Iterator[Endpoint]:
     """Run an endpoint on a new catalog in ``data``."""
     settings = settings or S3Settings()
@@ -227,7 +229,7 @@ def serve(
 
     async def main() -> None:
         stop.append(asyncio.Event())
-        async with _Parts(data, settings, tls, is_open, trusted_proxies) as endpoint:
+        async with _Parts(data, settings, tls, is_open, trusted_proxies, master_keys) as endpoint:
             started.append(endpoint)
             ready.set()
             await stop[0].wait()
@@ -256,12 +258,14 @@ class _Parts:
         tls: ssl.SSLContext | None,
         is_open: bool,
         trusted_proxies: Sequence[str],
+        master_keys: MasterKeys | None,
     ) -> None:
         self._data = data
         self._settings = settings
         self._tls = tls
         self._is_open = is_open
         self._trusted_proxies = trusted_proxies
+        self._master_keys = master_keys
 
     async def __aenter__(self) -> Endpoint:
         clock, ids = SystemClock(), SystemIds()
@@ -298,6 +302,7 @@ class _Parts:
             copier=Copier(new_hasher, self._executor),
             clock=clock,
             ids=ids,
+            master_keys=self._master_keys,
         )
         app = S3App(
             settings=self._settings,

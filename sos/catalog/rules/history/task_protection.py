@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
-from sos.catalog.rules.encryption_default import encryption_refusal, has_cluster_default
+from sos.catalog.rules.encryption_default import has_cluster_default, sharing_refusal
 from sos.catalog.rules.history.reads import Difference, is_same_object
 from sos.catalog.rules.trusted_time import enforced_lock, expiry_time_ms
 from sos.catalog.rules.versions import default_retention, has_lock, lifecycle
@@ -83,8 +83,7 @@ def encryption_conflict(
     if task.kind is TaskKind.FORK:
         is_refused = record.encryption is None and has_cluster_default(view)
         return Rejection.SOURCE_IN_CLEAR if is_refused else None
-    refusal = encryption_refusal(view, target, record.encryption)
-    return Rejection.SOURCE_IN_CLEAR if refusal is Rejection.ENCRYPTION_REQUIRED else refusal
+    return sharing_refusal(view, target, record.encryption)
 
 
 def count_effects(

@@ -56,7 +56,7 @@ from sos.catalog.schema.buckets.bucket_aspects import FORKED_SETTINGS
 from sos.catalog.schema.commands import CreateBucket, PauseLifecycle, Position
 from sos.catalog.schema.feed.change_tables import FEEDS
 from sos.catalog.schema.feed.changes import is_recording
-from sos.catalog.schema.model import BucketRecord, Switch
+from sos.catalog.schema.model import ANONYMOUS, BucketRecord, Switch
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.security.signers import shown_key
 from sos.catalog.schema.snapshots.bucket_tasks import (
@@ -70,6 +70,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
     StartRollback,
     TaskEffect,
     TaskKind,
+    TaskOptions,
     TaskPhase,
 )
 from sos.catalog.schema.snapshots.history import BucketSnapshot
@@ -176,6 +177,24 @@ def _new_task(
         started_ms=command.now_ms,
         updated_ms=command.now_ms,
         options=command.options,
+    )
+
+
+def planned_rollback(bucket: BucketRecord, snapshot: BucketSnapshot, now_ms: int) -> BucketTask:
+    """Return a task that tells what a rollback would write if it started now. Never store it."""
+    return BucketTask(
+        task_id=0,
+        kind=TaskKind.ROLLBACK,
+        phase=TaskPhase.CHECKING,
+        bucket=bucket.name,
+        bucket_id=bucket.bucket_id,
+        target=bucket.name,
+        snapshot=snapshot.name,
+        number=snapshot.number,
+        signer=ANONYMOUS,
+        started_ms=now_ms,
+        updated_ms=now_ms,
+        options=TaskOptions(),
     )
 
 
