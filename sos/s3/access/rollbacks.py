@@ -6,13 +6,17 @@ object's encryption, storage class, tags or lock, each restored object is judged
 Apply cannot evaluate policies, so the gateway searches the changes since the snapshot before the
 rollback starts. The start stops all writes under the prefix. A second search then covers the keys
 that clients have changed in between.
+
+A search that would outlast the client's timeout ends with a 503, and the retry continues it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
+from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
 from sos.catalog.rules.history.reads import Difference, find_snapshot, spans_after
@@ -28,7 +32,7 @@ from sos.s3.errors import ServiceUnavailable
 from sos.s3.http.cooperative import TimeSlicer
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Hashable, Mapping
 
     from sos.base.names.kms_key import KmsKey
     from sos.base.timing.clock import Clock
@@ -41,6 +45,9 @@ if TYPE_CHECKING:
     from sos.s3.routing.operations import RollbackBucket
     from sos.service.catalog_access.session import CatalogSession
 
+_REQUEST_S_MAX: Final = 40.0  # SDKs and proxies commonly wait 60 s for a response.
+_UNFINISHED_MAX: Final = 16
+
 
 class _Rights(NamedTuple):
     """What a search decides by. It is valid for as long as ``token`` is."""
@@ -51,22 +58,38 @@ class _Rights(NamedTuple):
     context: Mapping[str, str]
 
 
+@dataclass(slots=True)
+class Search:
+    """How far the search of one snapshot has come."""
+
+    number: int = 0  # The snapshot's position.
+    cursor: bytes = b""
+    # Keys whose object is refused, but is still current. Their next change may leave no trace after
+    # the cursor, so they are examined again.
+    still_current: list[str] = field(default_factory=list)
+
+
 class RollbackAuthorizer:
-    """Searches one rollback for an object that the caller may not write."""
+    """Searches one rollback for an object that the caller may not write.
+
+    The requests of a gateway share ``unfinished``, where a retry finds the search of its call.
+    """
 
     def __init__(
-        self, access: RequestAuthorization, operation: RollbackBucket, kms_key: KmsKey, clock: Clock
+        self,
+        access: RequestAuthorization,
+        operation: RollbackBucket,
+        kms_key: KmsKey,
+        clock: Clock,
+        unfinished: dict[Hashable, Search],
     ) -> None:
         self._access = access
         self._operation = operation
         self._kms_key = kms_key
         self._clock = clock
+        self._unfinished = unfinished
         self._rights: _Rights | None = None
-        self._number = 0  # The snapshot to which ``_cursor`` belongs.
-        self._cursor = b""
-        # Keys whose object is refused, but is still current. Their next change may leave no trace
-        # after the cursor, so each search examines them again.
-        self._still_current: list[str] = []
+        self._search = Search()
 
     def check_rights(self, principal: Principal, rules: BucketRules) -> None:
         """A ``Check`` that records the caller's rights, and fails if they outdate the search."""
@@ -78,18 +101,40 @@ class RollbackAuthorizer:
             message = "The permissions changed before the rollback could start. Please try again."
             raise NotAllowed(ServiceUnavailable(message=message))
 
-    async def check_objects(self, session: CatalogSession) -> None:
-        """Examine the changes that no earlier call has covered. Raises: NotAllowed."""
-        rights = self._rights
-        assert rights is not None, "the request was not authorized with check_rights"
-        if not _depends_on_objects(rights.principal, rights.rules):
+    async def check_before_start(self, session: CatalogSession) -> None:
+        """Examine the changes since the snapshot. Raises: NotAllowed, ServiceUnavailable."""
+        assert self._rights is not None, "the request was not authorized with check_rights"
+        operation = self._operation
+        caller = (self._access.caller.access_key, self._rights.token)
+        call = (*caller, operation.bucket, operation.snapshot, operation.prefix)
+        self._search = self._unfinished.pop(call, self._search)
+        if await self._run(session, [], self._clock.monotonic() + _REQUEST_S_MAX):
             return
-        again = self._still_current
-        self._still_current = []
-        has_ended = False
-        while not has_ended:
+        if len(self._unfinished) >= _UNFINISHED_MAX:
+            del self._unfinished[next(iter(self._unfinished))]
+        self._unfinished[call] = self._search
+        raise ServiceUnavailable(
+            message="The rollback has not started, because SOS is still checking its objects"
+            " against the policies. Repeat the request to continue, or give a narrower prefix."
+        )
+
+    async def check_after_start(self, session: CatalogSession) -> None:
+        """Examine what clients may have changed since the first search. Raises: NotAllowed."""
+        again = self._search.still_current
+        self._search.still_current = []
+        await self._run(session, again, math.inf)
+
+    async def _run(self, session: CatalogSession, again: list[str], deadline_s: float) -> bool:
+        """Return whether the search has ended before the deadline."""
+        rights = self._rights
+        assert rights is not None
+        if not _depends_on_objects(rights.principal, rights.rules):
+            return True
+        while not await session.peek_or_repair(partial(self._search_slice, rights, again)):
+            if self._clock.monotonic() >= deadline_s:
+                return False
             await asyncio.sleep(0)
-            has_ended = await session.peek_or_repair(partial(self._search_slice, rights, again))
+        return True
 
     def _search_slice(self, rights: _Rights, again: list[str], view: View) -> bool:
         """Search for one time slice, and return whether the search has ended."""
@@ -98,18 +143,17 @@ class RollbackAuthorizer:
         snapshot = None if bucket is None else find_snapshot(view, bucket, self._operation.snapshot)
         if bucket is None or snapshot is None:
             return True  # Apply rejects the rollback.
-        if snapshot.number != self._number:  # A name can be given to another snapshot meanwhile.
-            self._number = snapshot.number
-            self._cursor = b""
+        if snapshot.number != self._search.number:  # The name may have gone to another snapshot.
+            self._search = Search(snapshot.number)
         task = planned_rollback(bucket, snapshot, self._clock.wall_ms())
         while again:
             self._check_key(view, rights, task, bucket, again.pop())
             if slicer.is_due:
                 return False
-        for cursor, span in spans_after(view, bucket.bucket_id, task.number, self._cursor):
+        for cursor, span in spans_after(view, bucket.bucket_id, task.number, self._search.cursor):
             if span.since <= task.number and span.key.startswith(self._operation.prefix):
                 self._check_key(view, rights, task, bucket, span.key)
-            self._cursor = cursor
+            self._search.cursor = cursor
             if slicer.is_due:
                 return False
         return True
@@ -134,7 +178,7 @@ class RollbackAuthorizer:
             if needs_write(view, task, bucket, difference):
                 needed = f"{action} for the snapshot's object {quoted(key)}"
                 refuse(principal, rules, needed, decision)
-            self._still_current.append(key)
+            self._search.still_current.append(key)
             return
 
 

@@ -11,7 +11,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind, Task
 from sos.s3.access.actions import LIST
 from sos.s3.access.bucket_snapshots import PAUSE_LIFECYCLE, check_bucket_action, check_cancellation
 from sos.s3.access.limited_keys import check_bucket
-from sos.s3.access.rollbacks import RollbackAuthorizer
+from sos.s3.access.rollbacks import RollbackAuthorizer, Search
 from sos.s3.documents import bucket_snapshots as documents
 from sos.s3.documents.create_bucket import check_location, initial_settings, parse_create_bucket
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, NoSuchSnapshot, NoSuchTask
@@ -26,6 +26,8 @@ from sos.service.buckets.lost_objects import find_unprotected_key, lost_in_diff
 from sos.service.buckets.snapshots import BucketCall
 
 if TYPE_CHECKING:
+    from collections.abc import Hashable
+
     from sos.base.timing.clock import Clock
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
@@ -48,6 +50,7 @@ class SnapshotHandlers:
         self._checker = checker
         self._settings = settings
         self._clock = clock
+        self._searches: dict[Hashable, Search] = {}
 
     @handles(ops.ListSnapshots)
     async def list_page(self, exchange: Exchange, operation: ops.ListSnapshots) -> Response:
@@ -112,7 +115,9 @@ class SnapshotHandlers:
         if key := await find_unprotected_key(self._service, call, name, operation.prefix):
             raise documents.lost_data_error(key)
         access = exchange.authorization
-        authorizer = RollbackAuthorizer(access, operation, self._settings.kms_key, self._clock)
+        authorizer = RollbackAuthorizer(
+            access, operation, self._settings.kms_key, self._clock, self._searches
+        )
         access.require(authorizer.check_rights)
         may_pause = await call.session.read(lambda _: access.allows(PAUSE_LIFECYCLE))
         if may_pause:  # The right must still hold when the command is applied.
@@ -124,8 +129,9 @@ class SnapshotHandlers:
         options = TaskOptions(
             pauses_lifecycle=may_pause, keeps_encryption=operation.keeps_encryption
         )
-        check_objects = partial(authorizer.check_objects, call.session)
-        result = await self._service.rollback(call, name, operation.prefix, options, check_objects)
+        await authorizer.check_before_start(call.session)
+        confirm = partial(authorizer.check_after_start, call.session)
+        result = await self._service.rollback(call, name, operation.prefix, options, confirm)
         task = _accepted(result, exchange, operation.bucket, name)
         exchange.audit.note_result(task_id=task.task_id, undo_snapshot=task.undo_snapshot)
         return _task_response(exchange, task)

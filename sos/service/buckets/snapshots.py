@@ -194,14 +194,13 @@ class SnapshotService:
         name: str,
         prefix: str,
         options: TaskOptions,
-        check_objects: Callable[[], Awaitable[None]],
+        confirm: Callable[[], Awaitable[None]],
     ) -> BucketTask | Rejection:
-        """Start a rollback, unless ``check_objects`` raises NotAllowed.
+        """Start a rollback, and cancel it if ``confirm`` then raises NotAllowed.
 
-        Clients can write until the start, so the check runs again after it, and can cancel it.
+        Clients can write until the start, so only then is it certain which objects return.
         """
         self._bodies.check_space()
-        await check_objects()
         command = bucket_tasks.StartRollback(
             access_key=call.access_key,
             bucket=call.bucket,
@@ -217,7 +216,7 @@ class SnapshotService:
             task = await self._started_task(started.task_id)
             try:
                 with _after_commit():
-                    await check_objects()
+                    await confirm()
             except NotAllowed:
                 if await self._revert(task):
                     raise

@@ -300,3 +300,17 @@ def test_search_continues_over_many_time_slices(past, monkeypatch):
     assert past.json(ROLLBACK)["restored"] == 5
     remove(past, *keys, "kept")
     assert past.ask(ROLLBACK).code == "AccessDenied"
+
+
+def test_retries_continue_a_search_that_outlasts_a_request(past, monkeypatch):
+    monkeypatch.setattr("sos.s3.http.cooperative._SLICE_S", 0)
+    monkeypatch.setattr("sos.s3.access.rollbacks._REQUEST_S_MAX", 0)
+    snapshot_with(past, {"a": KMS, "b": None, "c": KMS})
+    deny(past, NOT_KMS, under="other/")
+    remove(past, "a", "b", "c")
+    assert [past.ask(ROLLBACK).status for _ in range(2)] == [503, 503]
+    deny(past, NOT_KMS)  # The search had accepted "b", and must begin again.
+    assert [past.ask(ROLLBACK).status for _ in range(2)] == [503, 403]
+    deny(past, NOT_KMS, under="other/")
+    assert [past.ask(ROLLBACK).status for _ in range(4)] == [503, 503, 503, 200]
+    assert keys_of(past) == {"a", "b", "c", "kept"}
