@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
-from sos.catalog.store.list_acls import AclPosition, list_acls
+from sos.catalog.schema.model import BucketRecord
+from sos.catalog.store.environment import Transaction
+from sos.catalog.store.list_acls import AclPage, AclPosition, list_acls, list_upload_acls
 from sos.catalog.store.views import ViewSource
 from sos.s3.access.exposure import ObjectAcls
 from sos.s3.access.permissions import BucketRules
@@ -20,10 +22,25 @@ _ROWS_PER_PAUSE: Final = 250
 async def search_object_acls(
     store: ViewSource, rules: BucketRules, context: Mapping[str, str], rows_max: int
 ) -> ObjectAcls:
-    """Examine up to ``rows_max`` versions, or none if the bucket has disabled ACLs."""
+    """Examine up to ``rows_max`` uploads and as many versions, unless ACLs are disabled."""
     found = ObjectAcls()
-    position = AclPosition() if rules.has_acls else None
-    rows_left = rows_max
+    if rules.has_acls:
+        # Uploads come first, so an upload that completes meanwhile is found as a version.
+        await _search(list_upload_acls, found, store, rules, context, rows_max)
+        found.is_unfinished = bool(found.public_key)
+        await _search(list_acls, found, store, rules, context, rows_max)
+    return found
+
+
+async def _search(
+    list_page: Callable[[Transaction, BucketRecord, AclPosition, int], AclPage],
+    found: ObjectAcls,
+    store: ViewSource,
+    rules: BucketRules,
+    context: Mapping[str, str],
+    rows_left: int,
+) -> None:
+    position: AclPosition | None = AclPosition()
     while position is not None:
         with store.view() as view:
             if (bucket := view.bucket(rules.name)) is None:
@@ -31,10 +48,9 @@ async def search_object_acls(
             if rows_left < 0:
                 found.is_complete = False
                 break
-            versions, position = list_acls(view.transaction, bucket, position, _ROWS_PER_PAUSE)
+            versions, position = list_page(view.transaction, bucket, position, _ROWS_PER_PAUSE)
         rows_left -= _ROWS_PER_PAUSE
         for key, record in versions:
             if found.add(rules, key, record, context):
                 await asyncio.sleep(0)
         await asyncio.sleep(0)
-    return found

@@ -1,4 +1,4 @@
-"""Scans a bucket for the versions that have their own ACL or owner, which no index lists."""
+"""Scans a bucket for the versions and uploads with their own ACL or owner. No index lists them."""
 
 from __future__ import annotations
 
@@ -6,10 +6,18 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from sos.catalog.schema import keys
-from sos.catalog.schema.model import BucketRecord, ObjectRecord
+from sos.catalog.schema.model import (
+    BucketRecord,
+    Checksum,
+    ChecksumAlgorithm,
+    ObjectRecord,
+    UploadId,
+    UploadRecord,
+)
 from sos.catalog.schema.records import decode_object, has_acl_and_older
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.list_objects import visible_rows
+from sos.catalog.store.list_uploads import list_uploads
 from sos.catalog.store.seek import rows_of
 
 
@@ -18,6 +26,7 @@ class AclPosition(NamedTuple):
 
     key: bytes = b""
     version_row: bytes = b""
+    upload: UploadId | None = None  # Set only in a scan of uploads.
 
 
 class AclPage(NamedTuple):
@@ -36,6 +45,42 @@ def list_acls(
         if count == rows_max:
             return AclPage(versions, AclPosition(key, version_row))
     return AclPage(versions, None)
+
+
+def list_upload_acls(
+    transaction: Transaction, bucket: BucketRecord, start: AclPosition, rows_max: int
+) -> AclPage:
+    """Examine the next ``rows_max`` uploads, each as its future version. Raises: Corruption."""
+    page = list_uploads(
+        transaction,
+        bucket.bucket_id,
+        prefix="",
+        delimiter="",
+        after_key=start.key.decode(),
+        after_upload=start.upload,
+        limit=rows_max,
+    )
+    versions = [(upload.key, _future_version(upload)) for upload in page.uploads if upload.acl]
+    last = AclPosition(page.last_key.encode(), upload=page.last_upload)
+    return AclPage(versions, last if page.truncated else None)
+
+
+def _future_version(upload: UploadRecord) -> ObjectRecord:
+    """Return an empty version with the ACL, owner and tags that a completion would give it."""
+    return ObjectRecord(
+        blob=None,
+        inline=False,
+        size_bytes=0,
+        etag="",
+        md5=b"",
+        modified_ms=upload.initiated_ms,
+        checksum=Checksum(algorithm=ChecksumAlgorithm.CRC64NVME, digest=b""),
+        headers=upload.headers,
+        commit_index=0,
+        tags=upload.tags,
+        acl=upload.acl,
+        owner=upload.initiator,
+    )
 
 
 def _versions(

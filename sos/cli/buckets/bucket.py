@@ -242,9 +242,9 @@ def public(admin: Address, data: str | None, as_json: bool, prefix: str | None, 
 @_common_options
 @_name_argument
 def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
-    """Undo `sos bucket public` for NAME. Other policy statements are preserved.
+    """Undo `sos bucket public` for NAME, and ignore its public ACLs from now on.
 
-    The exit code is 1 if another statement, the bucket's ACL or an object's ACL still opens it.
+    Other policy statements are preserved. The exit code is 1 if the bucket is still open.
     """
     row, document = ask(admin, data, MAKE_PRIVATE, ExistingBucket(name))
     exposure, _ = describe_exposure(row)
@@ -264,10 +264,10 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         )
     if is_open:
         fail(f"{name} is still {_access(row)}: change that with PutBucketPolicy")
-    if exposure == "unchecked":
-        risk = f"a public ACL would make an object in {name} readable, and not all were examined"
-    elif row.allows_public_acls:
-        risk = f"a public ACL that is set later would make an object in {name} readable"
+    if row.allows_public_acls:  # A node of release 0.9.0 leaves them in effect.
+        risk = f"a public ACL would make an object or an unfinished upload in {name} readable"
+    elif exposure == "unchecked":
+        risk = f"an anonymous upload to {name} may still be readable"
     else:
         return
     click.echo(f"sos: note: {risk}; to prevent that, {_DISABLE_ACLS}", err=True)

@@ -46,6 +46,7 @@ class ObjectAcls:
 
     is_complete: bool = True  # Whether the other fields account for every version.
     public_key: str = ""  # The first key with a version that its ACL opens to everyone.
+    is_unfinished: bool = False  # Whether ``public_key`` is the key of an unfinished upload.
     # One version for each combination of ACL and owner.
     samples: dict[tuple[str, AccountId], ObjectRecord] = field(default_factory=dict)
     _public_grants: dict[tuple[str, AccountId], list[tuple[Principal, str]]] = field(
@@ -104,7 +105,7 @@ def exposure_of(
     rules: BucketRules, public: PublicAccess, objects: ObjectAcls, context: Mapping[str, str]
 ) -> Exposure:
     """Describe what is open to everyone. ``context`` has the condition keys of the present time."""
-    findings = [*_bucket_findings(rules, public, context), *_object_findings(objects)]
+    findings = [*_bucket_findings(rules, public, context), *_object_findings(rules, objects)]
     if findings:
         return Exposure(findings[0].kind, "; also ".join(finding.text for finding in findings))
     if public.grants:
@@ -158,12 +159,15 @@ def _readable(anonymous: RightsSummary, rules: BucketRules, prefixes: Iterable[s
     return describe_readable(readable) + ("" if is_certain else ", except where a Deny applies")
 
 
-def _object_findings(objects: ObjectAcls) -> Iterator[Exposure]:
+def _object_findings(rules: BucketRules, objects: ObjectAcls) -> Iterator[Exposure]:
     if objects.public_key:
-        yield Exposure("public objects", "public through the ACLs of single objects")
+        uploads = " or unfinished uploads" if objects.is_unfinished else ""
+        yield Exposure("public objects", f"public through the ACLs of single objects{uploads}")
     elif not objects.is_complete:
-        text = "possibly public through the ACLs of single objects, which are too many to examine"
-        yield Exposure("unchecked", text)
+        text = "possibly public through the ACLs of single objects"
+        if rules.block.ignore_acls:
+            text = "public only if an anonymous client owns one of its objects"
+        yield Exposure("unchecked", f"{text}, which are too many to examine")
 
 
 def _summary(principal: Principal, context: Mapping[str, str]) -> RightsSummary:

@@ -64,11 +64,15 @@ async def make_public(settings: AccessSettings, prefix: str, refusal: type[Excep
 
 
 async def make_private(settings: AccessSettings) -> None:
-    """Undo ``make_public`` for every prefix. Raises: Conflict."""
+    """Undo ``make_public`` for every prefix, and ignore public ACLs. Raises: Conflict.
+
+    Unlike a change of each ACL, the flag also covers uploads that have yet to complete.
+    """
 
     def closed(access: Access) -> Access:
         policy = public_read.without_public_read(access.policy)
-        return Access(policy, public_read.restored_block(access.block, policy, settings.bucket))
+        block = access.block._replace(ignore_acls=True)
+        return Access(policy, public_read.restored_block(block, policy, settings.bucket))
 
     await _change(settings, closed, is_block_first=False)
 

@@ -281,7 +281,8 @@ def test_private_reports_what_is_still_public(node, s3):
 
     message = refusal(node, "bucket", "private", "open")
 
-    assert "statement 'Theirs', the bucket's ACL" in message
+    assert "still public through policy statement 'Theirs', which" in message
+    assert anonymous_get(node, "open", "") == 403
 
 
 def test_public_does_not_activate_a_blocked_statement(node, s3):

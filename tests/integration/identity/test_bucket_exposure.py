@@ -31,7 +31,7 @@ def anonymous(node, path, method="GET", **headers):
 
 @pytest.fixture
 def bucket(s3, name):
-    """A bucket with ACLs and without a block, like each one in MinIO mode."""
+    """A bucket with ACLs and without a block."""
     s3.create_bucket(Bucket=name, ObjectOwnership="ObjectWriter")
     s3.delete_public_access_block(Bucket=name)
     s3.put_object(Bucket=name, Key="plain")
@@ -55,17 +55,36 @@ def test_object_with_a_public_acl_is_named(sos, s3, node, bucket):
     assert anonymous(node, f"{bucket}/open") == 200
     assert "public through the ACLs of single objects, such as 'open'" in shown
     assert "private" not in shown
-    refusal = sos(f"bucket private {bucket}", code=1)
-    assert f"{bucket} is still public through the ACLs of single objects" in refusal
     assert exposure(sos, bucket) == "public objects"
     assert not sos(f"bucket show {bucket} --json")["is_public"]
     assert who(sos, bucket)["everyone"] == "read (partly)"
     [row] = ConsoleClient(node).sign_in().api("GET", f"buckets?name={bucket}").json["buckets"]
     assert row["exposure"] == "public objects"
 
-    block = {"IgnorePublicAcls": True}
-    s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
+    assert sos(f"bucket private {bucket}") == f"{bucket} is private\n"
     assert (anonymous(node, f"{bucket}/open"), exposure(sos, bucket)) == (403, "private")
+
+
+@pytest.mark.parametrize("interface", ["command", "console"])
+def test_unfinished_upload_with_a_public_acl_counts(sos, s3, node, bucket, interface):
+    target = {"Bucket": bucket, "Key": "late"}
+    for _ in range(260 if interface == "command" else 0):  # The search pauses within this key.
+        s3.create_multipart_upload(**target)
+    target["UploadId"] = s3.create_multipart_upload(**target, ACL="public-read")["UploadId"]
+    part = {"PartNumber": 1, "ETag": s3.upload_part(**target, PartNumber=1, Body=b"a")["ETag"]}
+    console = ConsoleClient(node).sign_in()
+
+    assert exposure(sos, bucket) == "public objects"
+    assert "or unfinished uploads, such as 'late'" in sos(f"bucket show {bucket}")
+    [row] = console.api("GET", f"buckets?name={bucket}").json["buckets"]
+    assert row["exposure"] == "public objects"
+
+    if interface == "command":
+        sos(f"bucket private {bucket}")
+    else:
+        assert console.api("POST", "public", {"bucket": bucket, "is_public": False}).status == 200
+    s3.complete_multipart_upload(**target, MultipartUpload={"Parts": [part]})
+    assert (anonymous(node, f"{bucket}/late"), exposure(sos, bucket)) == (403, "private")
 
 
 def test_old_version_with_a_public_acl_counts(sos, s3, node, bucket):
@@ -87,6 +106,8 @@ def test_anonymous_upload_stays_readable_despite_the_block(sos, s3, node, bucket
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
 
     assert (anonymous(node, f"{bucket}/dropped"), exposure(sos, bucket)) == (200, "public objects")
+    refusal = sos(f"bucket private {bucket}", code=1)
+    assert f"{bucket} is still public through the ACLs of single objects" in refusal
 
 
 def test_large_bucket_is_not_called_private_unexamined(sos, s3, bucket):
@@ -134,10 +155,10 @@ def test_public_prefix_that_no_key_can_have_is_private(sos, bucket):
     assert exposure(sos, bucket) == "private"
 
 
-def test_note_on_acls_does_not_contradict_a_private_bucket(sos, bucket):
-    printed = sos(f"bucket private {bucket}")
-    assert f"{bucket} is private\n" in printed
-    assert "a public ACL that is set later would make" in printed
+def test_private_bucket_ignores_a_later_public_acl(sos, s3, node, bucket):
+    sos(f"bucket private {bucket}")
+    s3.put_object(Bucket=bucket, Key="later", ACL="public-read")
+    assert anonymous(node, f"{bucket}/later") == 403
 
 
 def test_settings_without_effect_say_so(sos, s3, bucket):
