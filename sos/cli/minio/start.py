@@ -7,6 +7,7 @@ is valid, so that one run finds every mistake.
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Callable, Mapping, Set
 from copy import deepcopy
 from dataclasses import dataclass, replace
@@ -18,6 +19,7 @@ import click
 from sos.base.errors import ConfigProblems
 from sos.cli.minio import other_flags
 from sos.cli.minio.distributed import HostList
+from sos.cli.minio.restored import find_restrictions, spread_restrictions
 from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.volumes import SWITCHES, are_urls, make_request, named_volumes, with_options
 from sos.cli.minio_variables import Variables
@@ -71,6 +73,7 @@ class Start:
     # What the node would object to after MinIO's volume has been read. Only a plan looks for it.
     later_objections: Objections
     absent_files: tuple[str, ...]  # Warnings that may explain a refusal.
+    restrictions: Mapping[str, str]  # What a restore has recorded on the drives.
     load: Callable[[str], Config]  # The settings with another of the drives as the data directory.
     # Returns the request and the settings of a new conversion of the volume. Raises: StartRefused.
     read_anew: Callable[[], tuple[Request, Config]]
@@ -90,6 +93,7 @@ class Start:
             error.exit_code = self.objections.exit_code
             raise error
         assert self.route is not None
+        spread_restrictions(self.restrictions, self.route.stores, Inspector())
         return follow_route(self.route, self.request, self.config, self.load, _PORT_FLAGS)
 
 
@@ -117,6 +121,7 @@ class _Reader:
         self._findings: dict[str, layout.Finding] = {}  # Empty unless there are several drives.
         self._overlooked: OverlookedAuthority | None = None
         self._stored_settings: dict[str, str] = {}  # See ``Provisioning.stored_settings``.
+        self._restrictions: dict[str, str] = {}
 
     def read(self, command: click.Command, given: Mapping[str, Any]) -> Start:
         variables = self._variables
@@ -135,6 +140,7 @@ class _Reader:
             request = make_request(paths, (), variables)
             route = _route_of_host(request)
             self._note_authority(route, request)
+            self._require_restrictions(route)
             config = self._with_conversion(hosts.member_config())
             used = variables
         else:
@@ -145,6 +151,7 @@ class _Reader:
             if route is not None:
                 data = self._choose_data_directory(route)
                 request = self._carry_settings(route, request, flags, data)
+                variables.add_defaults(self._restored_defaults(route, data))
                 self._note_authority(route, request)
             config, used = self._translate(flags, data)
         self._objections.add(
@@ -160,6 +167,7 @@ class _Reader:
             objections=self._objections,
             later_objections=self._later_objections,
             absent_files=tuple(used.absent_files),
+            restrictions=self._restrictions,
             load=partial(self._load, flags),
             read_anew=partial(self._read_anew, request, flags, data, given_variables),
         )
@@ -206,6 +214,23 @@ class _Reader:
                 self._variables.add_defaults(carried)
                 return replace(request, carried_settings=carried)
         return request
+
+    def _restored_defaults(self, route: Route, data: str) -> dict[str, str]:
+        """Return the restrictions of a restored store that no variable overrides."""
+        with self._objections.noting():
+            self._restrictions = find_restrictions(route.stores, data, self._inspector)
+        given = self._variables.unused
+        defaults = {name: text for name, text in self._restrictions.items() if name not in given}
+        self._stored_settings |= defaults
+        return defaults
+
+    def _require_restrictions(self, route: Route) -> None:
+        """Refuse to be one of several hosts with a restriction that the other hosts lack."""
+        for name, text in self._restored_defaults(route, route.stores[0]).items():
+            self._variables.fail(
+                "only this host has the settings of the restored backup: "
+                f"set MINIO_{name}={shlex.quote(text)} on every host"
+            )
 
     def _read_anew(
         self, request: Request, flags: ServerFlags, data: str, given_variables: Variables

@@ -19,7 +19,7 @@ from sos.cli.minio_variables import Variables, root_login
 from sos.config import parsers
 from sos.config.drive_paths import expand_paths, has_store, store_of
 from sos.config.loader import load_draft
-from sos.config.minio_settings import REGION_VARIABLES, protection_advice
+from sos.config.minio_settings import CORS_VARIABLE, REGION_VARIABLES, protection_advice
 from sos.config.model import Config, Provisioning
 
 _DEFAULTS: Final = {"SOS_S3": ":9000", "SOS_S3_COMPAT": "minio", "SOS_S3_ANY_REGION": "true"}
@@ -87,8 +87,7 @@ def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
     encrypts = variables.switch("KMS_AUTO_ENCRYPTION")
     redirect = _redirect_url(variables)
     redirects = variables.switch("BROWSER_REDIRECT", is_strict=False) is not False and bool(console)
-    # The brackets of an IPv6 address are no pattern.
-    origins = [origin.replace("[", "[[]") for origin in _listed(variables, "API_CORS_ALLOW_ORIGIN")]
+    origins = _listed(variables, CORS_VARIABLE)
     if flags.anonymous:
         variables.warnings.append("--anonymous: warnings and errors can still name keys and hosts")
     variables.report_unused()

@@ -23,6 +23,8 @@ from sos.catalog.schema.tables import CONVERSIONS
 from sos.catalog.store.views import View
 from sos.config.disk_sizes import disk_sizes
 from sos.config.drive_paths import CONVERSION_RECORD
+from sos.config.minio_settings import CORS_VARIABLE
+from sos.config.model import Config
 from sos.host.storage.atomic_file import decode_document, read_file
 from sos.host.storage.disk import SystemDisk
 from sos.node.bulk.ingest_routes import IngestRoutes
@@ -50,14 +52,13 @@ def open_bulk(
     )
     if gateway.number == 0:
         run_in_background(snapshots.delete_expired_forever, stack)
-    provisioning = gateway.config.provisioning
     ExportRoutes(
         snapshots,
         catalog=gateway.access,
         members=gateway.members,
         blobs=gateway.blob_reader,
         find_original=gateway.peer_rows.find_original,
-        minio_settings=provisioning.stored_settings if provisioning else {},
+        minio_settings=_minio_settings(gateway.config),
     ).serve(server)
     buckets = BucketImports(services.buckets, services.clock, s3_settings(gateway.config))
     IngestRoutes(services, buckets).serve(server)
@@ -67,6 +68,13 @@ def open_bulk(
     server.add_route("ingest.kms_key", partial(_name_kms_key, gateway))
     server.start()
     stack.push_async_callback(server.close)
+
+
+def _minio_settings(config: Config) -> dict[str, str]:
+    """Return ``Manifest.minio_settings``. The origins count even if a variable has set them."""
+    stored = config.provisioning.stored_settings if config.provisioning else {}
+    origins = config.s3.cors_origins
+    return stored if "*" in origins else stored | {CORS_VARIABLE: ",".join(origins)}
 
 
 async def _name_kms_key(gateway: Gateway, call: BulkCall) -> None:

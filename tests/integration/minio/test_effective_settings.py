@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import shutil
 from dataclasses import replace
 
 import pytest
@@ -215,7 +216,7 @@ def test_every_drive_survives_a_start_that_removes_webhooks(tmp_path):
         assert "removed the webhook app59" in server.log
 
 
-def test_restore_names_the_stored_settings_that_the_copy_lacks(tmp_path):
+def test_restore_keeps_the_origins_and_names_the_settings_that_it_lacks(tmp_path):
     def configure(store):
         fill_with_keys(store, tmp_path)
         script = f"""
@@ -227,7 +228,7 @@ def test_restore_names_the_stored_settings_that_the_copy_lacks(tmp_path):
     def back_up_and_restore(name, **variables):
         backup = tmp_path / f"backup-{name}"
         with server.serving(**variables):
-            done = sos("backup", "create", backup, "--data", drive, "--no-encryption")
+            done = sos("backup", "create", backup, "--data", server.drives[0], "--no-encryption")
             assert done.returncode == 0, done
         (manifest,) = (backup / "manifests").iterdir()
         assert b"hidden" not in manifest.read_bytes()
@@ -239,13 +240,45 @@ def test_restore_names_the_stored_settings_that_the_copy_lacks(tmp_path):
         (drive,) = stopped_volume(tmp_path, configure).drives
         server = Server(tmp_path, [drive])
         found = back_up_and_restore("restored")
-        overridden = back_up_and_restore("other", MINIO_API_CORS_ALLOW_ORIGIN="https://b.test")
-    assert ("cors", "more_open") not in overridden
+    assert ("cors", "more_open") not in found
     assert "MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN_App" in found["minio_settings", "other"]
 
-    (assignment,) = shlex.split(found["cors", "more_open"].split("`")[1])
     server.drives = [tmp_path / "restored"]
-    with server.serving(**dict([assignment.split("=", 1)])):
+    with server.serving():
+        assert observed(server.store)[1] == ["a"]
+    back_up_and_restore("other", MINIO_API_CORS_ALLOW_ORIGIN="https://b.test")
+    server.drives = [tmp_path / "other"]
+    with server.serving():
+        assert observed(server.store)[1] == ["b"]
+
+    (tmp_path / "other/minio-settings").write_text("{")
+    assert "cannot read the restored settings" in server.refusal()
+
+
+def test_restored_origins_outlast_the_first_drive_and_bind_every_host(tmp_path):
+    server = Server(tmp_path, [tmp_path / "original"])
+    backup = tmp_path / "backup"
+    with server.serving(MINIO_API_CORS_ALLOW_ORIGIN="https://a.test") as s3:
+        s3.create_bucket(Bucket="photos")
+        done = sos("backup", "create", backup, "--data", server.drives[0], "--no-encryption")
+        assert done.returncode == 0, done
+
+    assert sos("restore", backup, "--data", tmp_path / "host").returncode == 0
+    server.drives = [
+        f"http://127.0.0.1:{server.port}{tmp_path}/host",
+        f"http://127.0.0.2:{server.admin_port}/data",
+    ]
+    assert "MINIO_API_CORS_ALLOW_ORIGIN=https://a.test on every host" in server.refusal()
+
+    server = Server(tmp_path, [tmp_path / f"drive{number}" for number in range(3)])
+    flags = [f"--data={drive}" for drive in server.drives]
+    listen = f"--listen=127.0.0.1:{server.port + 2}"
+    done = sos("restore", backup, *flags, listen, SOS_GATEWAYS="1", SOS_TEST_MODE="1")
+    assert done.returncode == 0, done
+    with server.serving():
+        assert observed(server.store)[1] == ["a"]
+    shutil.rmtree(server.drives[0])
+    with server.serving():
         assert observed(server.store)[1] == ["a"]
 
 

@@ -13,7 +13,7 @@ from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
 from sos.catalog.store.row_reader import RowReader
-from sos.config.minio_settings import CORS_VARIABLE
+from sos.config.restored_settings import restrictions_in
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
 from sos.s3.protection.mistyped_denies import mistyped_denies
@@ -81,17 +81,13 @@ class ClusterChanges:
 
 
 def lacking_minio_settings(settings: Mapping[str, str]) -> Iterator[AspectDifference]:
-    """Yield the variables that replace ``Manifest.minio_settings``, which no restored node has."""
+    """Yield the variables for the part of ``Manifest.minio_settings`` that a restore lacks."""
+    restored = restrictions_in(settings)
     variables = {
         name: f"MINIO_{name}={shlex.quote(text)}" if text else f"MINIO_{name}"
         for name, text in sorted(settings.items())
+        if name not in restored
     }
-    if origins := variables.pop(CORS_VARIABLE, ""):
-        text = (
-            "The original took its CORS origins from MinIO's stored configuration. Start this "
-            f"store with `{origins}`, or MinIO mode allows every origin."
-        )
-        yield "cors", Consequence.MORE_OPEN, text
     if variables:
         text = (
             "The original took settings from MinIO's stored configuration, which a backup lacks. "

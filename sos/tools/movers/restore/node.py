@@ -40,7 +40,7 @@ from sos.cluster.bootstrap.identity import (
     check_name,
 )
 from sos.cluster.bootstrap.only_member import OnlyMember
-from sos.config import region_file, root_keys_file
+from sos.config import region_file, restored_settings, root_keys_file
 from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.config.model import S3Config
 from sos.host.storage.atomic_file import write_file
@@ -192,7 +192,7 @@ async def restore_node(
                 root = with_plain_secret(root, master_keys)
             meter.begin("syncing the disk")
             write_pointer(catalog, _GENERATION)
-            _write_node(target, identity, cluster, root)
+            _write_node(target, identity, cluster, root, manifest)
     return RestoredNode(
         data=str(target.path),
         node=identity.node,
@@ -293,7 +293,11 @@ async def _complete(
 
 
 def _write_node(
-    target: Target, identity: Identity, cluster: NewCluster, root: AccessKeyRecord
+    target: Target,
+    identity: Identity,
+    cluster: NewCluster,
+    root: AccessKeyRecord,
+    manifest: Manifest,
 ) -> None:
     """Write the journal and the small files. The identity is last."""
     disk = target.disk
@@ -320,5 +324,8 @@ def _write_node(
         write_file(disk, path, root_keys_file.FILE_NAME, root_keys_file.render_file(pair))
     if formation.region != _DEFAULTS.region:
         write_file(disk, path, region_file.FILE_NAME, f"{formation.region}\n".encode())
+    if restrictions := restored_settings.restrictions_in(manifest.minio_settings):
+        content = restored_settings.render_file(restrictions)
+        write_file(disk, path, restored_settings.FILE_NAME, content)
     hit("restore.before_identity")
     directory.write_formed(cluster_id=formation.cluster_id, record=encode_formation(formation))

@@ -1,0 +1,45 @@
+"""DATA/minio-settings, in which `sos restore` records the restrictions of a MinIO-mode backup.
+
+The file is a JSON object. Its keys are named like MinIO's variables, without ``MINIO_``.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from sos.base.errors import ConfigProblems
+from sos.config.minio_settings import REGION_VARIABLES
+
+FILE_NAME: Final = "minio-settings"
+
+
+def restrictions_in(settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the part of ``Manifest.minio_settings`` that belongs in the file.
+
+    A backup has no value for a secret, and the region has its own file.
+    """
+    return {name: text for name, text in settings.items() if text and name not in REGION_VARIABLES}
+
+
+def render_file(restrictions: Mapping[str, str]) -> bytes:
+    return msgspec.json.encode(restrictions) + b"\n"
+
+
+def recorded_restrictions(data: str) -> dict[str, str]:
+    """Return the content of the file, which is empty if there is none. Raises: ConfigProblems."""
+    path = Path(data, FILE_NAME)
+    if not os.path.lexists(path):
+        return {}
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=dict[str, str])
+    except (OSError, ValueError, msgspec.DecodeError) as error:
+        problem = (
+            f"cannot read the restored settings in {path} ({error}): repair the file, or set "
+            "MINIO_API_CORS_ALLOW_ORIGIN and delete the file"
+        )
+        raise ConfigProblems([problem]) from error
