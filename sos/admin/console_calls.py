@@ -60,7 +60,8 @@ async def _profile(stores: Stores, **login: str) -> JsonObject:
 
 async def _denials(stores: Stores, asked: object, **login: str) -> JsonObject:
     questions = msgspec.convert(asked, Questions)
-    return {"reasons": await (await stores.logins()).denials(questions, **login)}
+    logins = await stores.logins()
+    return {"reasons": await logins.denials(questions, minio_compat=stores.minio_compat, **login)}
 
 
 async def _providers(stores: Stores) -> JsonObject:

@@ -185,7 +185,14 @@ class ConsoleLogins:
         return {"may_list": False, "buckets": await granted_buckets(self._member.store, listing)}
 
     async def denials(
-        self, asked: Questions, access_key: str, session_token: str, address: str, scheme: str
+        self,
+        asked: Questions,
+        access_key: str,
+        session_token: str,
+        address: str,
+        scheme: str,
+        *,
+        minio_compat: bool,
     ) -> list[str]:
         """Return why S3 would deny each question's operation, or "" if it might not."""
         context = context_of_connection(
@@ -203,9 +210,8 @@ class ConsoleLogins:
             with self._member.store.view() as view:
                 predictor = Predictor(view, rules, context)
                 if asked.is_anonymous:
-                    reasons.append(
-                        "" if predictor.is_public(target) else "The object is not public."
-                    )
+                    is_public = predictor.is_public(target, minio_compat=minio_compat)
+                    reasons.append("" if is_public else "The object is not public.")
                 else:
                     caller = self._caller(view, access_key, session_token)
                     reasons.append(predictor.denial(caller, operation, target))

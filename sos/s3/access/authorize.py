@@ -34,6 +34,7 @@ from sos.s3.access.evaluation import (
     SourceAccess,
 )
 from sos.s3.access.fencing import FencingToken, with_signer, with_token
+from sos.s3.access.kms import KmsUse, label_in
 from sos.s3.access.limited_keys import allows_key, check_limits
 from sos.s3.access.permissions import BucketRules, check_acl, find_grant, may, owner_of
 from sos.s3.access.policy.context import (
@@ -42,6 +43,7 @@ from sos.s3.access.policy.context import (
     with_entry,
     with_version,
 )
+from sos.s3.access.policy.kms_denies import DECRYPT
 from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.routing import operations as ops
@@ -209,6 +211,8 @@ class RequestAuthorization:
             return False
         record = view.object(bucket.bucket_id, operation.key)
         if record is None or record.is_marker or record.owner:
+            return False
+        if record.encryption is not None and caller.principal.kms_denies:
             return False
         lookups.handed_over = (view, bucket, operation.key), record
         return True
@@ -388,6 +392,11 @@ class RequestAuthorization:
     def context_for(self, rules: BucketRules) -> Mapping[str, str]:
         """Return the request's condition keys, for a ``Check``."""
         return self._ensure_evaluator().context_for(rules)
+
+    def check_decryption(self, key: str, record: ObjectRecord) -> None:
+        """Check that the caller may get the data key of ``record``. Raises: NotAllowed."""
+        if label := label_in(record.encryption):
+            self._ensure_evaluator().check_kms(KmsUse(DECRYPT, self.bucket, key, label))
 
     def allows(self, action: str) -> bool:
         """Whether the rules of the last ``authorize`` also allow ``action`` on the bucket."""

@@ -17,6 +17,7 @@ from sos.catalog.schema.model import (
     ROOT_ACCOUNT,
     AccountId,
     BucketRecord,
+    BucketSetting,
     account_number,
 )
 from sos.catalog.schema.security.condition_keys import COPY_SOURCE, SLASHLESS_SOURCE
@@ -41,6 +42,15 @@ from sos.s3.access.actions import (
 from sos.s3.access.bucket_snapshots import check_snapshot_operation
 from sos.s3.access.decisions import Grant
 from sos.s3.access.fencing import FencingToken
+from sos.s3.access.kms import (
+    KmsUse,
+    check_fork,
+    check_kms,
+    is_closed_to,
+    label_in,
+    label_of_write,
+    needs_decryption,
+)
 from sos.s3.access.limited_keys import check_bucket
 from sos.s3.access.past_objects import (
     PastKeys,
@@ -62,6 +72,7 @@ from sos.s3.access.permissions import (
 from sos.s3.access.policy.context import (
     CONNECTION_KEYS,
     ENCRYPTION_CONTEXTS,
+    PRESIGNED,
     context_of_connection,
     context_of_encryption,
     context_of_listing,
@@ -75,15 +86,17 @@ from sos.s3.access.policy.context import (
     with_kms_key,
     with_version,
 )
+from sos.s3.access.policy.kms_denies import DECRYPT, GENERATE_DATA_KEY, KMS_ACTIONS
 from sos.s3.access.rules_cache import read_rules
-from sos.s3.errors import AccessDenied, InvalidArgument, NoSuchBucket
+from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, NoSuchBucket
+from sos.s3.protocol.encryption import SSE_HEADER
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import ObjectRecord
+    from sos.catalog.schema.model import Encryption, KmsLabel, ObjectRecord
     from sos.catalog.store.views import View
     from sos.s3.access.rules_cache import RulesCache
     from sos.s3.auth.caller import Caller
@@ -98,6 +111,7 @@ _NO_CONTEXT: Final[dict[str, str]] = {}
 _NO_BUCKET: Final = -1  # No bucket has this id.
 WITH_DOCUMENT: Final = (ops.PutObjectTagging, ops.PutObjectLock)  # The body has condition keys.
 PLAIN_READS: Final = (ops.GetObject, ops.HeadObject)
+_OBJECT_READS: Final = (*PLAIN_READS, ops.GetObjectAttributes)
 _WithAcl = ops.PutObject | ops.PostObject | ops.CopyObject | ops.CreateMultipartUpload
 
 
@@ -133,6 +147,7 @@ class Evaluator:
     # The commit index of the copy source if the decision depends on it, or 0 for a missing source.
     _seen_index: int | None = None
     _seen_source: SeenSource | None = None  # the tags and ACL of that source
+    _source_encryption: Encryption | None = None
     _copied_tags: Tags = ()  # the tags that a copy takes from its source
     _grant: Grant | None = None  # what allows the write or delete
     _new_object_acl = ""
@@ -207,6 +222,8 @@ class Evaluator:
             is_read = isinstance(self._operation, PLAIN_READS)
             if is_read and record is not None and permission.version_id is None:
                 lookups.handed_over = (view, bucket, permission.key), record
+            if record is not None and record.encryption is not None:
+                self._check_kms_read(bucket, permission.key, record.encryption.kms_label)
         if deniable := deniable_permission(self._operation):
             self._check_permission(view, bucket, deniable, is_implied=True)
         if self._copied_tags and isinstance(self._operation, ops.CopyObject):
@@ -214,11 +231,65 @@ class Evaluator:
             self._check_permission(view, bucket, tagging, is_implied=self._implies_tagging(rules))
         if isinstance(self._operation, _WithAcl):
             self._authorize_new_acl(view, rules, self._operation)
+            if self.principal.kms_denies or not self._auth_type:
+                self._check_kms_write(view, bucket, self._operation.key)
+        elif isinstance(self._operation, ops.UploadOperation):
+            self._check_kms_upload(view, bucket, self._operation)
         elif isinstance(self._operation, ops.SnapshotOperation):
             context = self.context_for(rules)
             check_snapshot_operation(self.principal, rules, self._operation, context)
             if keys := past_keys_of(self._operation):
                 check_past(self.principal, rules, keys, context)
+            if isinstance(self._operation, ops.ForkBucket):
+                check_fork(self.principal)
+
+    def check_kms(self, use: KmsUse) -> None:
+        """Check that the caller may use the KMS key in this way. Raises: NotAllowed."""
+        self._check_is_signed()
+        if self.principal.kms_denies:
+            check_kms(self.principal, use, self._read_context(), self._shared.kms_key)
+
+    def _check_is_signed(self) -> None:
+        if is_closed_to(self.principal, minio_compat=self._shared.minio_compat):
+            message = "Access Denied: an aws:kms object needs a signed request."
+            raise NotAllowed(AccessDenied(message=message))
+
+    def _check_kms_read(self, bucket: BucketRecord, key: str, label: KmsLabel | None) -> None:
+        if label is None or not isinstance(self._operation, _OBJECT_READS):
+            return
+        self._check_is_signed()
+        if needs_decryption(self._operation):
+            self.check_kms(KmsUse(DECRYPT, bucket.name, key, label))
+
+    def _check_kms_write(self, view: View, bucket: BucketRecord, key: str) -> None:
+        """Check a new object. ``view`` must be as new as the one that chose its encryption."""
+        may_be_named = SSE_HEADER in self._head.headers or self._auth_type == PRESIGNED
+        if not (may_be_named or self._source_encryption or bucket.has(BucketSetting.ENCRYPTION)):
+            return
+        context = self._read_context()
+        if label := label_of_write(view, bucket, context, self._source_encryption):
+            self.check_kms(KmsUse(GENERATE_DATA_KEY, bucket.name, key, label))
+
+    def _check_kms_upload(
+        self, view: View, bucket: BucketRecord, operation: ops.UploadOperation
+    ) -> None:
+        """Check a later step of an upload, whose encryption was fixed at its start."""
+        has_kms_source = label_in(self._source_encryption) is not None
+        may_be_refused = has_kms_source or self.principal.kms_denies or not self._auth_type
+        if not may_be_refused or isinstance(operation, ops.AbortMultipartUpload):
+            return
+        upload = view.upload(operation.upload)
+        if upload is None or (upload.bucket_id, upload.key) != (bucket.bucket_id, operation.key):
+            self.depends_on_object = True  # an older view may not have the upload yet
+        elif label := label_in(upload.encryption):
+            for action in (DECRYPT,) if isinstance(operation, ops.ListParts) else KMS_ACTIONS:
+                self.check_kms(KmsUse(action, bucket.name, operation.key, label))
+        elif has_kms_source and upload.encryption is None and not self._shared.minio_compat:
+            message = (
+                "The source is an aws:kms object, and this upload would store it in clear. Start"
+                f" the upload with {SSE_HEADER}, or give the bucket a default encryption."
+            )
+            raise NotAllowed(InvalidRequest(message=message))
 
     def _implies_tagging(self, rules: BucketRules) -> bool:
         """Whether a copy may keep its tags without a grant.
@@ -336,6 +407,7 @@ class Evaluator:
         self.source_epoch = 0
         self._seen_index = None
         self._seen_source = None
+        self._source_encryption = None
         self._copied_tags = ()
         permission = source_permission(self._operation)
         if permission is None:
@@ -356,6 +428,9 @@ class Evaluator:
             self.override_context({**self._overrides, SLASHLESS_SOURCE: "true"})
         self.source_epoch = bucket.access_epoch
         record = self._check_permission(view, bucket, permission)
+        self._source_encryption = None if record is None else record.encryption
+        if label := label_in(self._source_encryption):
+            self.check_kms(KmsUse(DECRYPT, bucket.name, permission.key, label))
         if not (target.access_epoch or self.source_epoch or self.principal.is_restricted):
             return ()
         # The decision used this version's tags and ACL, so apply must copy exactly this version.

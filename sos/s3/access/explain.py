@@ -30,13 +30,16 @@ from sos.s3.access.acl import OWN_OBJECT_ACTIONS
 from sos.s3.access.actions import (
     BUCKET,
     DECIDED_ACTIONS,
+    GET,
     IDENTITY_ACTIONS,
     LIST,
     OBJECT,
+    PUT,
     Permission,
 )
 from sos.s3.access.bucket_listing import LIST_ALL, BucketListing
 from sos.s3.access.decisions import Decision, Grant, decide, decide_trust
+from sos.s3.access.kms import KmsUse, decide_kms, label_in, label_of_write
 from sos.s3.access.past_objects import PastKeys, decide_past, later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.binding import unique_id_of
@@ -48,7 +51,8 @@ from sos.s3.access.policy.context import (
     has_existing_tag_keys,
     with_kms_key,
 )
-from sos.s3.access.policy.model import ARN_PREFIX, PolicyKind, split_arn
+from sos.s3.access.policy.kms_denies import DECRYPT, GENERATE_DATA_KEY, KMS_ACTIONS
+from sos.s3.access.policy.model import ARN_PREFIX, Policy, PolicyKind, split_arn
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import TRUST_ACTIONS
 from sos.s3.access.principal import Principal, principal_of
@@ -74,6 +78,7 @@ _SNAPSHOT_ACTIONS: Final = {READ_SNAPSHOT}.union(
         if declaration.operation in SNAPSHOT_READS
     )
 )
+_KMS_ACTION_OF: Final = {GET: DECRYPT, "s3:getobjectversion": DECRYPT, PUT: GENERATE_DATA_KEY}
 # These actions can only deny. A request needs a grant of the other action.
 _GRANTED_BY: Final = {
     declaration.denied_by: declaration.actions[0]
@@ -105,17 +110,20 @@ def explain(
     ``context`` holds condition keys of the request. Raises: ValueError.
     """
     name = action.lower() if ":" in action else f"s3:{action.lower()}"
-    if not (name in IDENTITY_ACTIONS or name in EXPLICIT_ACTIONS or _OTHER_ACTION.fullmatch(name)):
+    is_known = name in IDENTITY_ACTIONS or name in EXPLICIT_ACTIONS or name in KMS_ACTIONS
+    if not (is_known or _OTHER_ACTION.fullmatch(name)):
         raise ValueError(f"unknown action {action!r}: name one action, such as s3:GetObject")
     given = _with_checked_key(_checked(context), kms_key)
     principal = _principal(view, record).with_context(context_of_time(now_ms) | given)
-    question = _Question(view, principal, name)
-    if name in IDENTITY_ACTIONS or name in DECIDED_ACTIONS:
+    question = _Question(view, principal, name, kms_key)
+    if name in KMS_ACTIONS:
+        decision = question.about_kms(resource.removeprefix(ARN_PREFIX))
+    elif name in IDENTITY_ACTIONS or name in DECIDED_ACTIONS:
         decision = question.about_s3(resource.removeprefix(ARN_PREFIX))
     else:
         decision = question.about_arn(resource or "*")
     if name in _GRANTED_BY and not decision.is_explicit_deny:
-        question = _Question(view, principal, _GRANTED_BY[name])
+        question = _Question(view, principal, _GRANTED_BY[name], kms_key)
         question.note(f"{action} is granted by {_GRANTED_BY[name]}")
         decision = question.about_s3(resource.removeprefix(ARN_PREFIX))
     if name == LIST_ALL.lower() and not decision.is_allowed:
@@ -164,8 +172,9 @@ def _with_checked_key(context: dict[str, str], kms_key: KmsKey) -> dict[str, str
 class _Question:
     """Decides one action, and collects what the decision assumes."""
 
-    def __init__(self, view: View, principal: Principal, action: str) -> None:
+    def __init__(self, view: View, principal: Principal, action: str, kms_key: KmsKey) -> None:
         self._view = view
+        self._kms_key = kms_key
         self._principal = principal
         self._action = action
         self._actions = [action]  # and any other actions that the request needs
@@ -192,7 +201,7 @@ class _Question:
             return decide(self._principal, action, ARN_PREFIX + (path if key else name), {})
         rules = self._rules_of(bucket)
         key = bucket.stored_key(key) or key
-        decision = self._decide(rules, key, self._find(bucket, key))
+        decision = self._with_kms(self._decide(rules, key, self._find(bucket, key)), bucket, key)
         if action == READ_SNAPSHOT and decision.is_allowed:
             self._note_refused_past(rules)
         if decision.grant is Grant.ACL and action in OWN_OBJECT_ACTIONS:
@@ -237,7 +246,39 @@ class _Question:
         decisions += [self._decide(rules, key, record) for record in later]
         old = self._find(past, key)
         decisions.append(self._decide(rules, key, old and without_old_acl(principal, rules, old)))
-        return next((decision for decision in decisions if not decision.is_allowed), decisions[-1])
+        refusals = (decision for decision in decisions if not decision.is_allowed)
+        return self._with_kms(next(refusals, decisions[-1]), past, key)
+
+    def about_kms(self, path: str) -> Decision:
+        """Decide an action of KMS for the object ``BUCKET/KEY``, or else for any object."""
+        name, key = split_bucket_path(path)
+        use = KmsUse(self._action)
+        if key and (bucket := self._view.bucket(name)):
+            use = self._kms_use(self._action, bucket, key) or KmsUse(self._action, name, key)
+        return self._decide_kms(use)
+
+    def _with_kms(self, decision: Decision, bucket: BucketRecord, key: str) -> Decision:
+        """Return the refusal of the KMS key, if the allowed request needs that key."""
+        action = _KMS_ACTION_OF.get(self._action)
+        if not (action and decision.is_allowed and (use := self._kms_use(action, bucket, key))):
+            return decision
+        self._notes.append(f"an aws:kms object also needs {action}")
+        for_key = self._decide_kms(use)
+        return decision if for_key.is_allowed else for_key
+
+    def _kms_use(self, action: str, bucket: BucketRecord, key: str) -> KmsUse | None:
+        if action == DECRYPT:
+            record = self._view.visible_object(bucket, key)
+            label = label_in(record.encryption if record else None)
+        else:
+            label = label_of_write(self._view, bucket, self._principal.context)
+        return None if label is None else KmsUse(action, bucket.name, key, label)
+
+    def _decide_kms(self, use: KmsUse) -> Decision:
+        denies = tuple(deny.statement for deny in self._principal.kms_denies)
+        self._policies.append(Policy(name="", statements=denies))
+        self._actions.append(use.action)
+        return decide_kms(self._principal, use, {}, self._kms_key)
 
     @property
     def _listed_keys(self) -> PastKeys:
@@ -302,6 +343,6 @@ class _Question:
         absent = [
             f"a policy uses {key}, which was not given and counts as absent"
             for key in sorted(used - self._principal.context.keys() - RESOURCE_ACCOUNT_KEYS)
-            if not key.startswith(EXISTING_TAG_PREFIX)
+            if not key.startswith((EXISTING_TAG_PREFIX, "kms:"))
         ]
         return (*self._notes, *absent)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from sos.catalog.schema.security.condition_keys import ABSENT_KEYS
 from sos.s3.access.actions import DELETE, GET, Permission
 from sos.s3.access.decisions import Decision, decide
+from sos.s3.access.kms import is_closed_to, label_in
 from sos.s3.access.limited_keys import KeyLimitExceeded, check_target, needs_admin
 from sos.s3.access.permissions import CONTENT_ACTIONS, BucketRules, decide_s3, may
 from sos.s3.access.policy.context import context_of_object
@@ -144,7 +145,7 @@ class Predictor:
             return "This bucket is a mirror, and is read-only until `sos mirror promote`."
         return ""
 
-    def is_public(self, target: Target) -> bool:
+    def is_public(self, target: Target, *, minio_compat: bool) -> bool:
         """Whether a plain GET without credentials would return the object."""
         bucket = self._view.bucket(target.bucket)
         if bucket is None or not (key := bucket.stored_key(target.key)):
@@ -152,10 +153,13 @@ class Predictor:
         record = self._view.visible_object(bucket, key)
         if record is None or record.is_marker:
             return False
+        visitor = ANONYMOUS_CALLER.principal
+        if label_in(record.encryption) and is_closed_to(visitor, minio_compat=minio_compat):
+            return False
         rules = self._rules.of(self._view, bucket)
         permission = Permission(GET, target.bucket, key)
         context = {**self._context, **context_of_object(record.tags)}
-        return may(ANONYMOUS_CALLER.principal, rules, permission, context, record)
+        return may(visitor, rules, permission, context, record)
 
 
 def predict(

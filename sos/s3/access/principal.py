@@ -8,7 +8,7 @@ from functools import cached_property, lru_cache
 
 from sos.catalog.schema.model import NOBODY, AccountId, account_number
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESTRICTING
-from sos.s3.access.policy.model import S3_SCOPE, Policy, PolicyRequest
+from sos.s3.access.policy.model import S3_SCOPE, KmsDeny, Policy, PolicyRequest
 
 _Tags = Iterable[tuple[str, str]]
 
@@ -104,6 +104,10 @@ class Principal:
     @cached_property
     def uses_document_keys(self) -> bool:
         return any(policy.uses_document_keys for policy in self._all_policies)
+
+    @cached_property
+    def kms_denies(self) -> tuple[KmsDeny, ...]:
+        return tuple([deny for policy in self._all_policies for deny in policy.kms_denies])
 
     @cached_property
     def slashless(self) -> Principal | None:

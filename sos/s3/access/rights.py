@@ -17,6 +17,7 @@ from sos.s3.access.acl import OWN_OBJECT_ACTIONS
 from sos.s3.access.actions import GET, LIST
 from sos.s3.access.decisions import Decision, Grant, decide
 from sos.s3.access.granting import CREATE_KEY, GRANTING_ACTIONS, own_paths
+from sos.s3.access.kms import kms_limits
 from sos.s3.access.limited_keys import allows_key, is_limited
 from sos.s3.access.listed_prefixes import listed_prefixes
 from sos.s3.access.permissions import BucketRules
@@ -178,6 +179,7 @@ class RightsSummary:
         if abilities:
             for prefix, words in sorted(_words_by_prefix(abilities).items()):
                 parts.append(", ".join(words) + (f" in {prefix}*" if prefix else ""))
+            parts += kms_limits(self._principal)
         policies = self._principal.policies or ()
         is_administrator = any(policy.administers for policy in policies)
         can_gain = is_administrator or (is_open_to_account and any(map(can_grant_rights, policies)))
@@ -283,6 +285,8 @@ class RightsSummary:
                     place = "a certain bucket"
                 places_by_words[", ".join(words)].append(rest if place == "*" else place)
         lines = [f"{words} in {', '.join(places)}" for words, places in places_by_words.items()]
+        if any(self._found.values()):
+            lines += kms_limits(self._principal)
         if areas := self._administered():
             lines.insert(0, f"administer {', '.join(areas)}")
         return tuple(lines or ["nothing"])

@@ -144,6 +144,7 @@ class MirrorHandlers:
             describe=partial(
                 describe_source, exchange.caller, self._kms_key, takes_labels=takes_labels
             ),
+            check_decryption=exchange.authorization.check_decryption,
             secret_key=exchange.caller.secret_key,
             keys=self._services.keys,
             clock=self._clock,

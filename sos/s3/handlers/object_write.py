@@ -97,18 +97,18 @@ class ObjectWriteHandlers:
         if operation.expected_owner is not None:
             await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         invocation = invocation_if(exchange, is_conditional=operation.condition is not ALWAYS)
-        # The session authorizes the request before the body is read.
-        rejection = await self._objects.check_write(
-            exchange.session, target, operation.condition, operation.body.size_bytes, invocation
-        )
-        if rejection is not None:
-            raise rejected(rejection, exchange, operation.bucket, operation.key)
         encryption = await self._defaults.for_write(
             exchange.session,
             operation.bucket,
             operation.encryption,
             has_bucket_key=operation.has_bucket_key,
         )
+        # The session authorizes the request before the body is read, and sees the same default.
+        rejection = await self._objects.check_write(
+            exchange.session, target, operation.condition, operation.body.size_bytes, invocation
+        )
+        if rejection is not None:
+            raise rejected(rejection, exchange, operation.bucket, operation.key)
         upload = Upload(exchange, operation.body, self._admission)
         request = PutRequest(
             target=target,
@@ -165,6 +165,7 @@ class ObjectWriteHandlers:
                 storage_class=operation.storage_class,
                 redirect_location=operation.redirect_location,
                 encryption=encryption,
+                names_encryption=operation.encryption is not None,
                 source_customer_key=operation.source_customer_key,
                 invocation=invocation_if(exchange, is_conditional=is_conditional),
             ),

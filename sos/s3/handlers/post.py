@@ -156,6 +156,9 @@ class PostHandlers:
             headers=headers,
             tags=tags,
             lock=lock,
+            encryption=await self._defaults.for_write(
+                session, bucket, encryption, has_bucket_key=has_bucket_key
+            ),
         )
         subject = Subject(bucket=bucket, key=name, access_key=caller.access_key)
         rejection = await self._objects.check_write(session, request.target, request.condition)
@@ -163,10 +166,7 @@ class PostHandlers:
             raise s3_error_for(rejection, subject)
 
         async def store() -> Response:
-            effective = await self._defaults.for_write(
-                session, bucket, encryption, has_bucket_key=has_bucket_key
-            )
-            result = await self._objects.put(session, request._replace(encryption=effective), body)
+            result = await self._objects.put(session, request, body)
             if isinstance(result, Rejection):
                 raise s3_error_for(result, subject)
             assert isinstance(result, Stored)

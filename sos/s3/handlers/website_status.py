@@ -13,6 +13,7 @@ from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord
 from sos.catalog.schema.security.condition_keys import context_of_client
 from sos.catalog.store.views import View
 from sos.s3.access.actions import GET, LIST, Permission
+from sos.s3.access.kms import is_closed_to, label_in
 from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3, may_list_key
 from sos.s3.access.policy.context import CONNECTION_KEYS, context_of_object
@@ -56,7 +57,8 @@ async def website_status(exchange: Exchange, name: str, settings: S3Settings) ->
             key: text for key, text in access.context_for(rules).items() if key in CONNECTION_KEYS
         }
         context |= context_of_client(exchange.client.address, settings.scheme)
-        found = list(dict.fromkeys(_problems(view, bucket, site, rules, context)))
+        problems = _problems(view, bucket, site, rules, context, minio_compat=settings.minio_compat)
+        found = list(dict.fromkeys(problems))
         may_list = access.allows(LIST) and not exchange.caller.key.prefixes
         if not (may_list and access.allows("s3:getbucketpolicy")):
             found = [_UNDISCLOSED] if any(problem.blocks_front_page for problem in found) else []
@@ -84,7 +86,13 @@ async def website_status(exchange: Exchange, name: str, settings: S3Settings) ->
 
 
 def _problems(
-    view: View, bucket: BucketRecord, site: Website, rules: BucketRules, context: Mapping[str, str]
+    view: View,
+    bucket: BucketRecord,
+    site: Website,
+    rules: BucketRules,
+    context: Mapping[str, str],
+    *,
+    minio_compat: bool,
 ) -> Iterator[_Problem]:
     snapshot = pinned_snapshot(view, bucket, site.pin) if site.pin else None
     if site.pin and not snapshot:
@@ -114,6 +122,9 @@ def _problems(
         elif record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
             message = f"visitors lack the SSE-C key of {key!r}: {remedy}, without SSE-C"
             yield _Problem("customer_key", message, blocks_front_page=key == front)
+        elif label_in(record.encryption) and is_closed_to(visitor, minio_compat=minio_compat):
+            message = f"visitors may not read the aws:kms object {key!r}: {remedy}, with AES256"
+            yield _Problem("kms_key", message, blocks_front_page=key == front)
         states = [without_old_acl(visitor, rules, record) if snapshot and record else record]
         if snapshot:
             states += later_states(view, visitor, rules, shown, key)

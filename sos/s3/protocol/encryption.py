@@ -56,9 +56,9 @@ _SUFFIXES: Final = ("customer-algorithm", "customer-key", "customer-key-md5")
 _CUSTOMER: Final = tuple(f"{SSE_HEADER}-{suffix}" for suffix in _SUFFIXES)
 _SOURCE: Final = tuple(f"x-amz-copy-source-server-side-encryption-{suffix}" for suffix in _SUFFIXES)
 ALGORITHM_HEADER: Final = _CUSTOMER[0]
-_BUCKET_KEY_HEADER: Final = f"{SSE_HEADER}-bucket-key-enabled"
+BUCKET_KEY_HEADER: Final = f"{SSE_HEADER}-bucket-key-enabled"
 
-ENCRYPTION_HEADERS: Final = frozenset({SSE_HEADER, KEY_ID_HEADER, _BUCKET_KEY_HEADER, *_CUSTOMER})
+ENCRYPTION_HEADERS: Final = frozenset({SSE_HEADER, KEY_ID_HEADER, BUCKET_KEY_HEADER, *_CUSTOMER})
 SOURCE_KEY_HEADERS: Final = frozenset(_SOURCE)
 
 _REQUESTS: Final = "Requests specifying Server Side Encryption with Customer provided keys must"
@@ -98,12 +98,12 @@ def parse_encryption(headers: Mapping[str, str], *, is_secure: bool) -> Encrypti
 
 def parse_bucket_key(headers: Mapping[str, str]) -> bool | None:
     """Return the choice of a bucket key, which only SSE-KMS reports. Raises: InvalidArgument."""
-    text = headers.get(_BUCKET_KEY_HEADER)
+    text = headers.get(BUCKET_KEY_HEADER)
     if text is None:
         return None
     if text.lower() not in ("true", "false"):
-        message = f"{_BUCKET_KEY_HEADER} must be true or false."
-        raise InvalidArgument(_BUCKET_KEY_HEADER, text, message=message)
+        message = f"{BUCKET_KEY_HEADER} must be true or false."
+        raise InvalidArgument(BUCKET_KEY_HEADER, text, message=message)
     return text.lower() == "true"
 
 
@@ -205,7 +205,7 @@ def encryption_headers(
     if label is not None:
         headers = [(SSE_HEADER, AWS_KMS), (KEY_ID_HEADER, kms_key.reported_id)]
         if label is KmsLabel.WITH_BUCKET_KEY:
-            headers.append((_BUCKET_KEY_HEADER, "true"))
+            headers.append((BUCKET_KEY_HEADER, "true"))
         return headers
     if mode is EncryptionMode.SSE_S3:
         return [(SSE_HEADER, AES256)]

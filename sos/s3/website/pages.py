@@ -10,6 +10,7 @@ from sos.catalog.rules.history.reads import bucket_at
 from sos.catalog.rules.history.website_pin import document_key, pinned_snapshot, website_of
 from sos.catalog.schema.model import EncryptionMode
 from sos.s3.access.evaluation import Evaluator, SharedState
+from sos.s3.access.kms import is_closed_to
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied, NoSuchKey, NoSuchWebsiteConfiguration, S3Error
 from sos.s3.protocol.conditional import UNCONDITIONAL
@@ -56,6 +57,9 @@ class PageFinder:
         self._lookups = services.sessions.catalog.lookups
         # As in MinIO mode, a visitor who may read a key also learns that it is missing.
         self._shared = shared._replace(minio_compat=True)
+        self._withholds_kms = is_closed_to(
+            ANONYMOUS_CALLER.principal, minio_compat=shared.minio_compat
+        )
         self._position = (0, 0)
         self._releases: dict[str, Release] = {}  # valid only at ``_position``
 
@@ -138,4 +142,6 @@ class PageFinder:
             return NoSuchKey(key)
         if record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
             return AccessDenied()  # A visitor cannot send the SSE-C key.
+        if record.encryption and record.encryption.kms_label and self._withholds_kms:
+            return AccessDenied()
         return Page(operation, self._reader.locate(view, record), release.site.pin is not None)

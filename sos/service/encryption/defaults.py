@@ -24,7 +24,7 @@ from sos.service.encryption.key_requests import SSE_S3, ServerKey, kms_label_of
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BucketRecord
+    from sos.catalog.schema.model import BucketRecord, Encryption
     from sos.catalog.store.views import View
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.key_requests import EncryptionRequest
@@ -111,6 +111,17 @@ def default_key(view: View, bucket: BucketRecord) -> ServerKey | None:
     if options is None or not options.is_kms:
         return SSE_S3
     return ServerKey.kms(has_bucket_key=options.has_bucket_key)
+
+
+def kept_key(view: View, bucket: BucketRecord, source: Encryption | None) -> ServerKey | None:
+    """Return the encryption that a copy takes from its source, if the request names none.
+
+    The bucket's own default comes first. A customer's key is never reused, because the copy's
+    readers do not expect it. The master key takes its place, if the cluster has one.
+    """
+    if source is None or bucket_encryption(view, bucket) is not None:
+        return None
+    return ServerKey(source.kms_label) if view.get(MASTER_KEYS, None) else None
 
 
 def _default_by_name(session: CatalogSession, bucket: str, view: View) -> ServerKey | None:

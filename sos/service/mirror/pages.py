@@ -34,7 +34,7 @@ class PageQuery(NamedTuple):
 
 
 class PageReader:
-    """Reads one page. ``seal`` wraps a data key for the caller.
+    """Reads one page. ``seal`` wraps the data key of an object for the caller.
 
     Unless ``with_labels`` is set, an ``aws:kms`` object is described as SSE-S3.
     """
@@ -44,7 +44,7 @@ class PageReader:
         view: View,
         bucket_id: int,
         query: PageQuery,
-        seal: Callable[[Encryption], Encryption],
+        seal: Callable[[str, ObjectRecord], Encryption],
         *,
         with_labels: bool,
     ) -> None:
@@ -94,6 +94,7 @@ class PageReader:
             yield cursor.hex(), entry
 
     def _entry(self, key: str, record: ObjectRecord) -> Entry:
+        sealed = None if record.encryption is None else self._seal(key, record)
         if record.encryption is not None and not self._with_labels:
             record = replace(record, encryption=record.encryption._replace(kms_label=None))
         segments = stored_segments(self._view, record)
@@ -102,8 +103,9 @@ class PageReader:
         origin = identity_of(self._cluster_id, record, crc64)
         if record.manifest is None and self._query.has_bodies and not self._seems_held(key, record):
             data = segments[0].data if segments else b""
-        if record.encryption is not None:
-            record = replace(record, encryption=self._seal(record.encryption))
+        if sealed is not None:
+            sent = sealed if self._with_labels else sealed._replace(kms_label=None)
+            record = replace(record, encryption=sent)
         version = version_of(key, record, parts_of(self._view, record), origin)
         return Entry(key=key, version=version, data=data, crc64=crc64 if record.encryption else b"")
 

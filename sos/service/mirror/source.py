@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BucketRecord
+    from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
     from sos.catalog.store.row_reader import RowReader
     from sos.catalog.store.views import View
     from sos.service.buckets.snapshots import BucketCall
@@ -133,6 +133,7 @@ class MirrorSource:
     revision: str  # Of the description that the mirror has. Empty if it runs 0.6.0.
     takes_labels: bool  # Every member of the target can store ``aws:kms`` labels.
     describe: Callable[[View, BucketRecord], Description]
+    check_decryption: Callable[[str, ObjectRecord], None]  # For a key and its object.
     secret_key: str = field(repr=False)
     keys: DataKeys
     clock: Clock
@@ -324,5 +325,11 @@ class MirrorSource:
         )
 
     def _page(self, query: PageQuery, view: View, bucket: BucketRecord) -> Page:
-        seal = partial(self.keys.seal, recipient=sealing_key(self.secret_key))
+        recipient = sealing_key(self.secret_key)
+
+        def seal(key: str, record: ObjectRecord) -> Encryption:
+            assert record.encryption is not None
+            self.check_decryption(key, record)
+            return self.keys.seal(record.encryption, recipient=recipient)
+
         return PageReader(view, bucket.bucket_id, query, seal, with_labels=self.takes_labels).read()

@@ -5,6 +5,8 @@
 - A multipart source, or a copy that needs a new checksum, is read beforehand. If the source changes
   before the commit, the copy starts again. The copy of a multipart object has a plain MD5 as its
   ETag.
+- A copy that names no encryption keeps that of its source, unless the target bucket has its own
+  default.
 - The ACL, the lock and the storage class are never copied.
 
 SSE-S3 to SSE-S3 shares the body and the data key, unless the source has parts. Any other copy with
@@ -14,6 +16,8 @@ encryption on either side writes a new body.
 from __future__ import annotations
 
 from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed
@@ -29,6 +33,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import EncryptionMode
 from sos.catalog.schema.results import Rejection
 from sos.service.catalog_access import invocations
+from sos.service.encryption.defaults import kept_key
 from sos.service.encryption.key_requests import CustomerKeyError, ServerKey, kms_label_of
 from sos.service.objects.reader import SOURCE_REJECTIONS, find_record, marker_rejection
 from sos.service.objects.requests import FoundObject, ObjectRef
@@ -148,6 +153,8 @@ class CopyService:
         """Copy the version ``found``. Its bytes are read only for a checksum or a new body."""
         found = self._reader.unlock(found, request.source_customer_key)
         record = found.record
+        if record.encryption is not None and not request.names_encryption:
+            request = session.peek(partial(_with_kept_key, session, request, record.encryption))
         shares_body = _can_share(record, request.encryption)
         if shares_body and request.algorithm is None:
             await self._check_source(session, request.source)
@@ -251,6 +258,14 @@ class CopyService:
             encryption=encryption,
         )
         return command, invocations.of_copy(request, now_ms)
+
+
+def _with_kept_key(
+    session: CatalogSession, request: CopyRequest, source: Encryption, view: View
+) -> CopyRequest:
+    bucket = session.lookups.bucket(view, request.target.bucket)
+    kept = None if bucket is None else kept_key(view, bucket, source)
+    return replace(request, encryption=kept or request.encryption)
 
 
 def _can_share(source: ObjectRecord, wanted: EncryptionRequest | None) -> bool:

@@ -85,7 +85,10 @@ class CopyRequest:
     redirect_location: str | None = None  # Never taken from the source.
     storage_class: str = STANDARD_CLASS  # Never taken from the source.
     invocation: Invocation | None = None
-    encryption: EncryptionRequest | None = None  # Never taken from the source.
+    encryption: EncryptionRequest | None = None
+    names_encryption: bool = (
+        False  # Otherwise the source's can replace a default in ``encryption``.
+    )
     source_customer_key: CustomerKey | None = None
 
 

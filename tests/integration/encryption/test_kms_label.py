@@ -85,13 +85,13 @@ def test_every_step_of_an_upload_reports_the_label(s3, target):
     assert label(part) == LABELLED
 
 
-def test_copy_takes_its_label_from_the_request_and_not_from_the_source(s3, target):
+def test_copy_takes_its_label_from_the_request_or_else_from_the_source(s3, target):
     s3.put_object(**target, Body=b"data")
     for arguments, expected in ((KMS, LABELLED), (AES, SSE_S3), (KMS, LABELLED)):
         copied = s3.copy_object(**target, CopySource=target, **arguments)
         read = s3.get_object(**target)
         assert (label(copied), label(read), read["Body"].read()) == (expected, expected, b"data")
-    assert label(s3.copy_object(**target | {"Key": "c"}, CopySource=target)) == (None,) * 3
+    assert label(s3.copy_object(**target | {"Key": "c"}, CopySource=target)) == LABELLED
 
 
 @pytest.mark.parametrize(

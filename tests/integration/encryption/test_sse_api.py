@@ -197,9 +197,10 @@ def test_copies_between_all_modes(s3, other, target, source_mode, shape):
     source = {"CopySource": target, **SOURCE[source_mode]}
     for mode in WRITE:
         copy = {**target, "Key": mode}
-        assert mode_of(s3.copy_object(**copy, **source, **WRITE[mode])) == mode
+        expected = "sse-s3" if mode == "clear" and source_mode != "clear" else mode
+        assert mode_of(s3.copy_object(**copy, **source, **WRITE[mode])) == expected
         read = other.get_object(**copy, **READ[mode])
-        assert (mode_of(read), read["Body"].read()) == (mode, body)
+        assert (mode_of(read), read["Body"].read()) == (expected, body)
 
         upload = {**copy, "UploadId": s3.create_multipart_upload(**copy, **WRITE[mode])["UploadId"]}
         span = {"CopySourceRange": f"bytes=3-{len(body) - 2}"}

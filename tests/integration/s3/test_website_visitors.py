@@ -13,6 +13,9 @@ import pytest
 from tests.support.cluster import shell
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
 from tests.support.cluster.operator import error_code, s3_client
+from tests.support.s3.raw_client import Credentials, RawClient
+
+ROOT = Credentials(access_key=ROOT_ACCESS_KEY, secret_key=ROOT_SECRET_KEY)
 
 
 class Site:
@@ -113,6 +116,15 @@ def test_encrypted_pages(site):
     assert site.get("/page") == (403, "404.html")
     site.put("404.html", "secret", **customer_key)
     assert site.get("/no")[0] == 404
+
+
+def test_kms_object_is_not_public(site):
+    site.put("index.html", "secret", ServerSideEncryption="aws:kms")
+    assert site.get("/") == (403, "404.html")
+    with RawClient("127.0.0.1", site.node.s3_port, ROOT) as client:
+        status = client.request("GET", f"/{site.name}", query=[("website", ""), ("x-status", "")])
+    report = json.loads(status.body)
+    assert (report["is_public"], report["problems"][0]["code"]) == (False, "kms_key")
 
 
 def test_ranges_conditions_and_cors(site):

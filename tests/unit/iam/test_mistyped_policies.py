@@ -51,6 +51,8 @@ MISTYPED_TRUST = {
         (deny("3s:Delete*"), "s3:delete*"),
         (deny("iam:DeleteUsers"), "iam:deleteuser"),
         (deny("admin:CraeteUser"), "admin:createuser"),
+        (deny("kms:Decypt"), "kms:decrypt"),
+        (deny("kms:Decrypt", f"{S3}logs/*"), "ARN of a KMS key"),
         (deny("iam:AssumeRole"), "sts:assumerole"),
         (deny("iam:*", f"{ARN}users/*"), "spelt user"),
         (deny("sts:AssumeRole", "arn:aws:iam:::role/admin"), "12 digits"),

@@ -78,14 +78,14 @@ _CREATING: Final = (
 )
 _MULTIPART_STEPS: Final = (ops.CreateMultipartUpload, ops.UploadPart, ops.UploadPartCopy)
 SSE_KEY: Final = f"s3:{SSE_HEADER}"
-_CUSTOMER_KEY: Final = f"s3:{ALGORITHM_HEADER}"
-_ENCRYPTION_KEYS: Final = (SSE_KEY, _CUSTOMER_KEY, KMS_KEY_ID)
+CUSTOMER_KEY: Final = f"s3:{ALGORITHM_HEADER}"
+_ENCRYPTION_KEYS: Final = (SSE_KEY, CUSTOMER_KEY, KMS_KEY_ID)
 # The keys of each way to store an object. ``with_kms_key`` adds the key id.
 ENCRYPTION_CONTEXTS: Final[tuple[Mapping[str, str], ...]] = (
     {},
     {SSE_KEY: AES256},
     {SSE_KEY: AWS_KMS},
-    {_CUSTOMER_KEY: AES256},
+    {CUSTOMER_KEY: AES256},
 )
 _ACTIONS_WITH_TAG_KEYS: Final = ("s3:getobject", "s3:putobjectacl", "s3:putobjectversionacl")
 
@@ -300,7 +300,7 @@ def context_of_encryption(encryption: Encryption | None) -> Mapping[str, str]:
     if encryption is None:
         return {}
     if encryption.mode is EncryptionMode.SSE_C:
-        return {_CUSTOMER_KEY: AES256}
+        return {CUSTOMER_KEY: AES256}
     return {SSE_KEY: AES256 if encryption.kms_label is None else AWS_KMS}
 
 

@@ -18,6 +18,7 @@ from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX, KEYS
 from sos.s3.access.actions import BUCKET, OBJECT, Permission
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.context import has_existing_tag_keys
+from sos.s3.access.policy.kms_denies import KMS_ACTIONS
 from sos.s3.access.policy.minio import DIALECT_FIELD
 from sos.s3.access.policy.model import (
     ARN_PREFIX,
@@ -136,7 +137,14 @@ def _describe_mistakes(
         name = row.get("Sid") or position
         mismatches = _mismatches(row, parsed, allows_extras=allows_extras)
         is_working = allows_extras and any(map(_can_match, parsed))
-        for written, cause in _misspelt_names(row, parsed, allows_extras=is_working) or mismatches:
+        mistakes = _misspelt_names(row, parsed, allows_extras=is_working) or list(mismatches)
+        if not is_working and all(kms.statement.position != position for kms in policy.kms_denies):
+            mistakes += [
+                (action, "it needs the resource * or the ARN of a KMS key")
+                for action in values_of(row, "Action")
+                if action.lower() in KMS_ACTIONS
+            ]
+        for written, cause in mistakes:
             yield f"The Deny in statement {name!r} can never match {written!r}: {cause}."
 
 

@@ -194,12 +194,21 @@ class Statement:
         )
 
 
+class KmsDeny(NamedTuple):
+    """A Deny as it applies to the store's KMS key, unless that has one of ``exempt_names``."""
+
+    statement: Statement
+    exempt_names: tuple[Pattern, ...]
+
+
 @dataclass(frozen=True, kw_only=True)
 class Policy:
     """A parsed policy. ``name`` describes it in messages, such as "the session policy"."""
 
     name: str
     statements: tuple[Statement, ...]
+    # These are apart from ``statements``, so that they cost other requests nothing.
+    kms_denies: tuple[KmsDeny, ...] = ()
     # The bare name of an attached managed policy, such as "read-only". Only lists show it.
     managed_name: str = field(default="", compare=False)
     # The statements that cover each action seen so far, with the Deny statements first.
@@ -285,7 +294,9 @@ class Policy:
 
 def merge_policies(policies: Iterable[Policy], name: str = "the session policy") -> Policy:
     """Return one policy with the statements of all ``policies``."""
+    merged = list(policies)
     return Policy(
         name=name,
-        statements=tuple([statement for policy in policies for statement in policy.statements]),
+        statements=tuple([statement for policy in merged for statement in policy.statements]),
+        kms_denies=tuple([deny for policy in merged for deny in policy.kms_denies]),
     )

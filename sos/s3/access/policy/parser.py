@@ -36,6 +36,7 @@ from sos.s3.access.actions import (
     WITH_SOS_ACTIONS,
 )
 from sos.s3.access.policy.conditions import Condition, parse_conditions, with_slashless_values
+from sos.s3.access.policy.kms_denies import parse_kms_deny
 from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO, in_aws_terms, whole_buckets
 from sos.s3.access.policy.model import (
     ARN_PREFIX,
@@ -163,8 +164,13 @@ def parse_policy(
         ]
     if by_name := Notes.among(grammar.bindings).names:
         parsed = [with_namesakes(statement, by_name) for statement in parsed if statement]
+    kms_denies = (
+        parse_kms_deny(row, position, name, has_variables=has_escapes, is_minio=is_minio)
+        for position, row in enumerate(rows if kind in _WITH_DIALECTS else (), 1)
+    )
     return Policy(
         name=name,
+        kms_denies=tuple(filter(None, kms_denies)),
         statements=tuple([statement for statement in parsed if statement is not None]),
         managed_name=managed_name,
     )
@@ -260,7 +266,7 @@ def _checked(document: object, known: frozenset[str]) -> dict[str, Any]:
 
 
 def _parse_statement(row: object, position: int, grammar: _Grammar) -> Statement | None:
-    """Parse a statement. Return None if it concerns only services that SOS does not have."""
+    """Parse a statement. Return None if it concerns only KMS, or services that SOS lacks."""
     row = _checked(row, STATEMENT_FIELDS)
     if not isinstance(row.get("Sid", ""), str):
         raise MalformedPolicy(message="Policy has an invalid Sid")

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from sos.s3.access.actions import BUCKET, WITH_SOS_ACTIONS
+from sos.s3.access.policy.kms_denies import KMS_ACTIONS
 from sos.s3.access.policy.trust import TRUST_ACTIONS
 
 IDENTITY: Final = "identity"
@@ -60,7 +61,7 @@ _OTHER_S3_SERVICES: Final = (
 def intended_action(action: str) -> str | None:
     """Return the action that the lower-case ``action`` is a misspelling of, or None."""
     service, _, name = action.partition(":")
-    if action in RESOURCE_TYPES or service in ("s3", "*"):
+    if action in RESOURCE_TYPES or action in KMS_ACTIONS or service in ("s3", "*"):
         return None
     if differs_by_one_keystroke(service, "s3") or misnames_s3(action):
         return f"s3:{name}"
@@ -68,9 +69,8 @@ def intended_action(action: str) -> str | None:
         return f"sts:{name}"
     if "*" in name or "?" in name:
         return None
-    return next(
-        (known for known in RESOURCE_TYPES if differs_by_one_keystroke(action, known)), None
-    )
+    evaluated = (*RESOURCE_TYPES, *KMS_ACTIONS)
+    return next((known for known in evaluated if differs_by_one_keystroke(action, known)), None)
 
 
 def misnames_s3(action: str) -> bool:

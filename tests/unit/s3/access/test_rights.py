@@ -120,6 +120,11 @@ def test_listing_is_reported_for_the_prefixes_of_its_conditions(statements, expe
     assert words(user(READ_A, *statements), rules()) == expected
 
 
+def test_deny_on_the_kms_key_is_reported():
+    expected = "read in a/*; a Deny limits reading aws:kms objects"
+    assert words(user(READ_A, deny("kms:Decrypt", "*")), rules()) == expected
+
+
 def past(prefix, effect=allow, operator="StringLike", **conditions):
     conditions[operator] = {"s3:prefix": prefix}
     return effect("sos:ReadSnapshot", S3 + "buk", Condition=conditions)
