@@ -24,7 +24,7 @@ class UserPath(click.Path):
             path = resolve_path(os.fspath(value), warn)
         except ValueError as error:
             self.fail(f"{value!r}: {error}", param, ctx)
-        return super().convert(path, param, ctx)
+        return path and super().convert(path, param, ctx)  # Path("") would be this directory.
 
 
 class _Trimmed(click.ParamType[str]):

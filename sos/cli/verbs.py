@@ -10,6 +10,7 @@ from typing import Final
 import click
 from click.exceptions import NoSuchCommand
 
+from sos.cli.empty_values import refuse_empty_values
 from sos.cli.options import ConnectionOption
 
 # The released words that the help no longer shows, and their present spellings.
@@ -110,7 +111,7 @@ def _arrange_help(command: click.Command) -> None:
 class Verbs(click.Group):
     """The class of every group. It accepts released verbs, and arranges its commands' help.
 
-    A guess gets a hint, and is never run.
+    A guess gets a hint, and is never run. The group's commands refuse empty values.
     """
 
     group_class = type
@@ -122,6 +123,7 @@ class Verbs(click.Group):
         if not isinstance(cmd, click.Group):
             cmd.context_settings["token_normalize_func"] = partial(_present_spelling, cmd)
         _arrange_help(cmd)
+        refuse_empty_values(cmd)
         super().add_command(cmd, name)
 
     def resolve_command(

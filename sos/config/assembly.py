@@ -449,8 +449,12 @@ def _with_master_keys(given: Secrets, draft: Draft) -> Secrets:
     text = given.master_key
     path = given.master_key_file
     command = given.master_key_command
-    sources = {"SOS_MASTER_KEY": text, "--master-key-file": path, COMMAND_FLAG: command}
-    names = [name for name, source in sources.items() if source]
+    fields = {
+        "SOS_MASTER_KEY": "master_key",
+        "--master-key-file": "master_key_file",
+        COMMAND_FLAG: "master_key_command",
+    }
+    names = [name for name, field in fields.items() if getattr(given, field)]
     if len(names) > 1:
         draft.problems.append(f"{' and '.join(names)}: give one of them")
     elif names:
@@ -461,8 +465,9 @@ def _with_master_keys(given: Secrets, draft: Draft) -> Secrets:
             path = path and os.path.abspath(path)
             return replace(given, master_key=",".join(keys), master_key_file=path)
         draft.problems.append(problem)
-    elif "master_key" in draft.given["secrets"]:
-        draft.warnings.append("SOS_MASTER_KEY is empty, so this node has no master key")
+    elif empty := [name for name, field in fields.items() if field in draft.given["secrets"]]:
+        # An unset shell variable must not start a node that stores its secrets in clear.
+        draft.problems.append(f"{empty[0]} is empty: give a value, or leave it out")
     return replace(given, master_key="", master_key_file="", master_key_command="")
 
 

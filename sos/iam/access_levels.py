@@ -15,6 +15,7 @@ from sos.base.names.bucket_names import is_bucket_name
 from sos.iam.errors import InvalidInput
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.patterns import escape_pattern
+from sos.shared.grant_pairs import check_pairs
 from sos.shared.iam_shapes import Text
 
 if TYPE_CHECKING:
@@ -45,6 +46,15 @@ def grants_history_in_prefix(rows: RowReader) -> bool:
     Below level 21, a node of 0.8.0 may have to edit the grant, and could not recognize it.
     """
     return rows.level() >= LEVEL_TRUSTED_TIME
+
+
+def requested_policy(rows: RowReader, access: Access, buckets: Names, prefixes: Names) -> str:
+    """Return the policy document for a new grant. Raises: InvalidInput."""
+    try:
+        check_pairs(buckets, prefixes)
+    except ValueError as error:
+        raise InvalidInput(message=f"Nothing was changed, because {error}.") from error
+    return access_policy(access, buckets, prefixes, has_history=grants_history_in_prefix(rows))
 
 
 def access_policy(access: Access, buckets: Names, prefixes: Names, *, has_history: bool) -> str:

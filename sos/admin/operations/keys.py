@@ -19,6 +19,7 @@ from sos.admin.operations.declaration import (
 )
 from sos.base.names.admin_actions import Admin
 from sos.base.values import value
+from sos.shared.grant_pairs import check_pairs
 
 _NAME_CHARS_MAX: Final = 64
 _LIFETIME_S_MAX: Final = 100 * 365 * 86400
@@ -42,7 +43,8 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
         _BucketsOrPrefixes, Meta(description="Limits the key to these buckets, at most 100.")
     ] = ()
     prefixes: Annotated[
-        _BucketsOrPrefixes, Meta(description="Limits the key to these prefixes, at most 100.")
+        _BucketsOrPrefixes,
+        Meta(description="Limits the key to at most 100 prefixes, or 1 with several buckets."),
     ] = ()
     expires_s: Annotated[
         Annotated[int, Meta(ge=1, le=_LIFETIME_S_MAX)] | None,
@@ -56,6 +58,7 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
     def check(self) -> None:
         check_name(self.name)
         check_level(self.level)
+        check_pairs(self.buckets, self.prefixes)
         if (self.access_key is None) != (self.sealed_secret_key is None):
             raise ValueError("an import needs both access_key and sealed_secret_key")
         if self.read_only is not UNSET and self.read_only != (self.level == "read"):

@@ -34,6 +34,7 @@ from sos.catalog.store.views import View
 from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
 from sos.cluster.root_key_sync import RootKeySync
+from sos.shared.grant_pairs import check_pairs
 
 _SECRET_BYTES = 30
 # Raft shares this event loop. Listing thousands of keys at once would delay its heartbeats long
@@ -266,6 +267,7 @@ class AccessKeys:
             if old.root:
                 raise Conflict("the root key cannot be limited: `sos key create` makes another key")
             new = replace(old, **change)
+            _check_new_pairs(old, new)
             row = _key_row(view, new, self._clock.wall_ms())
         if new == old:
             return row
@@ -330,6 +332,12 @@ class AccessKeys:
 def account_name(view: View, account: AccountId) -> str:
     record = view.account(account_number(account)) if account else None
     return ROOT_ACCOUNT if record is None else record.name
+
+
+def _check_new_pairs(old: AccessKeyRecord, new: AccessKeyRecord) -> None:
+    """A key of an earlier release may have every combination, and can still be narrowed."""
+    if not ({*new.buckets} <= {*old.buckets} and {*new.prefixes} <= {*old.prefixes}):
+        check_pairs(new.buckets, new.prefixes)
 
 
 def _key_row(view: View, key: AccessKeyRecord, now_ms: int) -> KeyRow:

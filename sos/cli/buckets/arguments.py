@@ -11,9 +11,10 @@ from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.bucket_names import check_bucket_name, split_bucket_path
 from sos.base.text.text_input import trim
 from sos.cli.completion.kinds import Name, Names
+from sos.shared.grant_pairs import check_pairs
 
 
-def _label(param: click.Parameter | None) -> str:
+def label_of(param: click.Parameter | None) -> str:
     """Return the name by which the help calls an argument, such as --prefix or BUCKET."""
     if param is None:
         return "the argument"
@@ -23,28 +24,21 @@ def _label(param: click.Parameter | None) -> str:
 class _Text(Name):
     """UTF-8 text. ``parse`` raises a ValueError whose message can follow the argument's name."""
 
-    def __init__(self, names: Names | None = None, *, allows_empty: bool = False) -> None:
+    def __init__(self, names: Names | None = None) -> None:
         super().__init__(names)
-        self._allows_empty = allows_empty
 
     def parse(self, text: str, ctx: click.Context | None) -> str:
-        """Return the value for ``text``. ``convert`` checks the encoding and refuses empty text."""
+        """Return the value for ``text``. ``convert`` checks the encoding."""
         return trim(text)
 
     def convert(self, value: str, param: click.Parameter | None, ctx: click.Context | None) -> str:
         try:
             value.encode()
-            text = self.parse(value, ctx)
+            return self.parse(value, ctx)
         except UnicodeError:
-            raise click.UsageError(f"{_label(param)} must be UTF-8 text", ctx) from None
+            raise click.UsageError(f"{label_of(param)} must be UTF-8 text", ctx) from None
         except ValueError as error:
-            raise click.UsageError(f"{_label(param)} {error}", ctx) from None
-        # An unset shell variable must not select the whole bucket, or its current state.
-        if not text and not self._allows_empty:
-            is_optional = param is not None and not param.required
-            advice = ": give a value, or leave it out" if is_optional else ""
-            raise click.UsageError(f"{_label(param)} is empty{advice}", ctx)
-        return text
+            raise click.UsageError(f"{label_of(param)} {error}", ctx) from None
 
 
 class _SnapshotName(_Text):
@@ -78,7 +72,7 @@ class Bucket(_Text):
     Args:
         names: What Tab offers. None is for a new bucket, or a bucket of another store.
         has_prefix: Whether the command's --prefix, if any, selects keys of this bucket.
-        checks_name: Whether to refuse a name that no bucket of SOS can have, or an empty one.
+        checks_name: Whether to refuse a name that no bucket of SOS can have.
         naming_advice: What to add to the refusal of a name.
     """
 
@@ -92,7 +86,7 @@ class Bucket(_Text):
         checks_name: bool = True,
         naming_advice: str = "",
     ) -> None:
-        super().__init__(names, allows_empty=not checks_name)
+        super().__init__(names)
         self._has_prefix = has_prefix
         self._checks_name = checks_name
         self._naming_advice = naming_advice
@@ -139,5 +133,12 @@ SNAPSHOT: Final = _SnapshotName(Names.SNAPSHOTS)
 NEW_SNAPSHOT: Final = _SnapshotName()
 RESOURCE: Final = _Resource(Names.BUCKETS)
 KEY_TEXT: Final = _KeyText()
-# An empty prefix selects all keys where they are only read. The node refuses it in a grant.
-KEY_TEXT_OR_EMPTY: Final = _KeyText(allows_empty=True)
+KEY_TEXT_OR_EMPTY: Final = KEY_TEXT
+
+
+def refuse_ambiguous_pairs(buckets: tuple[str, ...], prefixes: tuple[str, ...]) -> None:
+    """Refuse before the request, because a node of an older release grants every combination."""
+    try:
+        check_pairs(buckets, prefixes)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error

@@ -13,7 +13,7 @@ import msgspec
 from sos.base.reporting.log_text import printable
 from sos.base.text.times import format_iso_time
 from sos.base.timing.backoff import Backoff
-from sos.cli.buckets.arguments import BUCKET, KEY_TEXT_OR_EMPTY
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT
 from sos.cli.live_output import PIPE_CHECK_S, note
 from sos.cli.options import TRIMMED, fail
 from sos.cli.target.flags import endpoint_options
@@ -54,7 +54,7 @@ class _Page(msgspec.Struct):
 @click.option(
     "--prefix",
     metavar="PREFIX",
-    type=KEY_TEXT_OR_EMPTY,
+    type=KEY_TEXT,
     default="",
     help="Print only keys with this prefix.",
 )

@@ -17,7 +17,7 @@ from sos.admin.operations.identities import SubjectKind, Subjects
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
 from sos.base.values import value
-from sos.cli.buckets.arguments import KEY_TEXT, KEY_TEXT_OR_EMPTY, UNCHECKED_BUCKET
+from sos.cli.buckets.arguments import KEY_TEXT, UNCHECKED_BUCKET, refuse_ambiguous_pairs
 from sos.cli.completion.kinds import Name, Names
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.identity.access_text import added_text, change_lines, remaining_text
@@ -145,9 +145,9 @@ def access_options(function: Callable[..., None], advice: str = _ONE_LEVEL) -> C
     @click.option(
         "--prefix",
         "prefixes",
-        type=KEY_TEXT_OR_EMPTY,
+        type=KEY_TEXT,
         multiple=True,
-        help="Limit --bucket to this prefix (repeatable).",
+        help="Limit --bucket to this prefix (repeatable with one bucket).",
     )
     @wraps(function)
     def command(
@@ -159,6 +159,7 @@ def access_options(function: Callable[..., None], advice: str = _ONE_LEVEL) -> C
     ) -> None:
         if (buckets or prefixes) and not access:
             raise click.UsageError("--bucket and --prefix need --access read, write or deploy")
+        refuse_ambiguous_pairs(buckets, prefixes)
         granted = {"Access": access, "Buckets": buckets, "Prefixes": prefixes} if access else {}
         function(client, access=granted, **flags)
 

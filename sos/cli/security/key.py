@@ -39,7 +39,7 @@ from sos.admin.operations.keys import (
 )
 from sos.base.errors import SosError
 from sos.base.text.times import format_iso_time, parse_iso_time
-from sos.cli.buckets.arguments import BUCKET, KEY_TEXT_OR_EMPTY
+from sos.cli.buckets.arguments import BUCKET, KEY_TEXT, refuse_ambiguous_pairs
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import (
     cluster_key,
@@ -51,7 +51,7 @@ from sos.cli.options import TRIMMED, CommandFailed, UserPath, fail, warn
 from sos.cli.quantities import DURATION_S
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, checked, list_all
-from sos.cli.rights import ListedRights, list_rights, rights_text
+from sos.cli.rights import ListedRights, fetch_rights, list_rights, rights_text
 from sos.cli.security.key_pairs import ONE_LEVEL_PER_KEY, import_options, print_pair, sealed_import
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
@@ -132,7 +132,10 @@ def _age(row: KeyReply) -> str:
 @data_option
 @click.option("--name", default="", help="A label that `sos key list` shows.")
 @one_value_option(
-    "--account", type=TRIMMED, default="", help="The key's account (default: the root account)."
+    "--account",
+    type=TRIMMED,
+    default=ROOT_ACCOUNT,
+    help="The key's account (default: the root account).",
 )
 @click.option(
     "--bucket",
@@ -144,9 +147,9 @@ def _age(row: KeyReply) -> str:
 @click.option(
     "--prefix",
     "prefixes",
-    type=KEY_TEXT_OR_EMPTY,
+    type=KEY_TEXT,
     multiple=True,
-    help="Limit the key to objects with this prefix (repeatable).",
+    help="Limit the key to objects with this prefix (repeatable with one bucket).",
 )
 @one_value_option(
     "--access",
@@ -177,15 +180,18 @@ def create(
 ) -> None:
     """Create an access key and print it. The secret is shown only once.
 
+    Without --json, the key's account and what the key may do go to standard error.
+
     The expiry time cannot be changed later, and `sos key rotate` passes it on to the new key.
     """
     if read_only and access not in (None, "read"):
         raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")
+    refuse_ambiguous_pairs(buckets, prefixes)
     read_only = read_only or access == "read"
     sealed = sealed_import(data, access_key, secret_key_file)
     body = NewKey(
-        name=name or "",
-        account=account or ROOT_ACCOUNT,
+        name=name,
+        account=account,
         buckets=buckets,
         prefixes=prefixes,
         # A node of release 0.2.0 knows read_only, and refuses a request that has an access field.
@@ -202,7 +208,10 @@ def create(
             fail(f"the node at {admin} is too old for {flag}: upgrade every member first")
         raise
     print_pair(pair, as_json)
-    if not (read_only or as_json):
+    if as_json:
+        return
+    _note_rights(admin, data, pair["access_key"], account)
+    if not read_only:
         level = access or "admin"
         power = (
             "old versions"
@@ -214,6 +223,13 @@ def create(
             "`sos user create NAME --bucket BUCKET --access write` cannot",
             err=True,
         )
+
+
+def _note_rights(admin: Address, data: str | None, access_key: str, account: str) -> None:
+    """Describe a new key on standard error, because scripts read the pair from standard output."""
+    rights = fetch_rights(partial(ask, admin, data), Subjects("key", (access_key,)))
+    note = f"sos: the key belongs to the account {account}, and may: "
+    click.echo(for_terminal(note + rights_text(rights.get(access_key))), err=True)
 
 
 @key.command()
@@ -231,9 +247,9 @@ def create(
 @click.option(
     "--prefix",
     "prefixes",
-    type=KEY_TEXT_OR_EMPTY,
+    type=KEY_TEXT,
     multiple=True,
-    help="Replace the key's prefixes (repeatable).",
+    help="Replace the key's prefixes (repeatable with one bucket).",
 )
 @click.option("--all-prefixes", is_flag=True, help="Remove the limit to prefixes.")
 @one_value_option(
@@ -264,6 +280,7 @@ def limit(
         raise click.UsageError("--all-buckets contradicts --bucket: give one of them")
     if prefixes and all_prefixes:
         raise click.UsageError("--all-prefixes contradicts --prefix: give one of them")
+    refuse_ambiguous_pairs(buckets, prefixes)
     change = NewLimits(
         access_key,
         name=UNSET if name is None else name,

@@ -49,7 +49,7 @@ class Effect(enum.Enum):
 
 def effect_of(context: click.Context) -> Effect:
     """Classify the command of ``context`` by its name and its parsed arguments."""
-    name = _command_name(context)
+    name = command_name(context)
     given = {
         parameter.opts[0]
         for parameter in context.command.params
@@ -67,8 +67,8 @@ def effect_of(context: click.Context) -> Effect:
     return Effect.READ if is_read else Effect.CHANGE
 
 
-def _command_name(context: click.Context) -> str:
+def command_name(context: click.Context) -> str:
     """Return the words after `sos` in today's spelling, also if the user typed a released one."""
     if context.parent is None:
         return ""
-    return f"{_command_name(context.parent)} {context.command.name}".lstrip()
+    return f"{command_name(context.parent)} {context.command.name}".lstrip()

@@ -37,9 +37,6 @@ class AdminOption(ConnectionOption):
         """Build the ``Target`` of the parsed flags, and make it the current one."""
         flags = context.params
         given = flags[self.name]
-        # An unset shell variable names no S3 port. Scripts do pass one to `sos status`.
-        if flags.get("data") == "" and not given and self.is_for_s3_port:
-            raise click.UsageError("--data is empty: give --data DIR, or leave it out")
         target = context.obj = Target(
             admin_flags=(given,) if isinstance(given, str) else given or (),
             data_flag=flags.get("data"),

@@ -32,8 +32,6 @@ def profile_option[Function: Callable[..., Any]](function: Function) -> Function
     """Add ``--profile``. The command does not receive it, but may call ``profile_flag``."""
 
     def remember(context: click.Context, _option: click.Parameter, name: str | None) -> None:
-        if name == "":  # An unset shell variable must not select the default profile.
-            raise click.UsageError("--profile is empty: give --profile NAME, or leave it out")
         context.meta[_FLAG] = name
 
     return connection_option(

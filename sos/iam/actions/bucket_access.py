@@ -6,7 +6,7 @@ Each reads and writes the policy in one change, so concurrent changes cannot und
 from __future__ import annotations
 
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
-from sos.iam.access_levels import Access, Names, access_policy, grants_history_in_prefix
+from sos.iam.access_levels import Access, Names, grants_history_in_prefix, requested_policy
 from sos.iam.actions.attachments import delete_inline_policy, put_inline_policy
 from sos.iam.bucket_grants import (
     POLICY_NAME,
@@ -36,8 +36,7 @@ def put_access(
     prefixes: Names = (),
 ) -> AccessChange:
     """Give a {} one level of access to buckets, in place of its inline policy `bucket-access`."""
-    has_history = grants_history_in_prefix(scope.view)
-    document = access_policy(access, buckets, prefixes, has_history=has_history)
+    document = requested_policy(scope.view, access, buckets, prefixes)
     record = scope.identity(kind, name)
     put_inline_policy(scope, kind, name=name, policy_name=POLICY_NAME, policy_document=document)
     before = stored_grants(record)
@@ -62,15 +61,14 @@ def add_access(
 ) -> AccessChange:
     """Add grants to the inline policy `bucket-access` of a {}. This never lowers a level."""
     _require_buckets(buckets)
-    has_history = grants_history_in_prefix(scope.view)
-    scope.checked_policy(access_policy(access, buckets, prefixes, has_history=has_history))
+    scope.checked_policy(requested_policy(scope.view, access, buckets, prefixes))
     record = scope.identity(kind, name)
     before = _editable_grants(record)
     given = grants_for(access, buckets, prefixes)
     after = highest_levels(before | given)
     without_history = grants_without_history(record)
     added = after - before
-    if has_history:
+    if grants_history_in_prefix(scope.view):
         added |= given & without_history
         without_history -= given
     else:

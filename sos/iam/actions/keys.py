@@ -13,7 +13,7 @@ from sos.base.text.validation import text_form
 from sos.catalog.rules.access_keys import recorded_creator
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.catalog.schema.security.master_keys import with_plain_secret
-from sos.iam.access_levels import Access, Names, access_policy, grants_history_in_prefix
+from sos.iam.access_levels import Access, Names, requested_policy
 from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope
@@ -101,7 +101,7 @@ def issue_key(
     access_key_id: KeyId = "",
     secret_access_key: Secret = "",
     expiration: Time | None = None,
-    policy_document: str = "",
+    policy_document: Annotated[str, Meta(min_length=1)] = "",  # An empty one would not narrow.
     description: Text = "",
     access: Access | None = None,
     buckets: Names = (),
@@ -169,8 +169,7 @@ def narrowing_policy(
 ) -> str:
     """Return the policy that the arguments of IssueAccessKey describe, or ""."""
     if access and not document:
-        has_history = grants_history_in_prefix(scope.view)
-        return access_policy(access, buckets, prefixes, has_history=has_history)
+        return requested_policy(scope.view, access, buckets, prefixes)
     if access or buckets or prefixes:
         raise InvalidInput(message="Give either a policy, or Access with its buckets and prefixes.")
     return document

@@ -130,7 +130,7 @@ def test_imported_secret_is_not_sent_in_clear(node):
         (import_words("copy"), ROOT_SECRET_KEY, "root secret"),
         (import_words("a/b/c"), "long enough", "3 to 128"),
         (import_words("!anonymous"), "long enough", "3 to 128"),
-        (import_words(""), "long enough", "3 to 128"),
+        (import_words(""), "long enough", "--access-key is empty"),
         (import_words("short"), "1234567", "8 to 128"),
         (import_words("lines"), "first line\nsecond line", "one line"),
         (import_words("empty"), "", "one line"),
@@ -182,3 +182,64 @@ def test_write_that_stays_allowed_survives_a_change_of_limits(cluster, node):
         post(node, "/keys/limit", access_key=pair["access_key"], prefixes=["in/", str(number)])
         s3.put_object(Bucket="app", Key=f"in/once{number}", IfNoneMatch="*")
     assert post_form(s3) == 403
+
+
+def test_a_new_key_is_described_on_standard_error(node):
+    run_json(node, "account", "create", "tenant")
+    limits = ("--account", "tenant", "--bucket", "app", "--prefix", "in/", "--access", "read")
+    done = run(node, "key", "create", *limits)
+    assert [line.split()[0] for line in done.stdout.splitlines()] == ["access", "secret"]
+    [listed] = [row for row in run_json(node, "key", "list") if row["access_key"] in done.stdout]
+    rights = "; ".join(listed["rights"]["lines"])
+    assert f"sos: the key belongs to the account tenant, and may: {rights}\n" in done.stderr
+    assert "root, and may: list, read in app/in/*" in run(node, "key", "create", *limits[2:]).stderr
+    assert run_json(node, "key", "create", *limits).keys() == {"access_key", "secret_key"}
+
+
+def iam_request(name, **arguments):
+    create = {"action": "CreateUser", "arguments": {"UserName": "slip"}}
+    return {"actions": [create, {"action": name, "arguments": {"UserName": "slip", **arguments}}]}
+
+
+def test_no_route_grants_several_prefixes_in_several_buckets(node):
+    buckets, prefixes = ["app", "other"], ["in/", "out/"]
+    key = post(node, "/keys", buckets=["app"], prefixes=prefixes).body["access_key"]
+    grant = {"Access": "read", "Buckets": buckets, "Prefixes": prefixes}
+    requests = [
+        ("/keys", {"buckets": buckets, "prefixes": prefixes}),
+        ("/keys/limit", {"access_key": key, "buckets": buckets}),
+        ("/iam", iam_request("PutUserAccess", **grant)),
+        ("/iam", iam_request("AddUserAccess", **grant)),
+        ("/iam", iam_request("IssueAccessKey", **grant)),
+    ]
+    for path, body in requests:
+        response = post(node, path, **body)
+        assert response.status == 400
+        assert "every prefix in every bucket" in response.message
+    assert key_row(node, key)["buckets"] == ["app"]
+    assert post(node, "/keys", buckets=buckets, prefixes=["in/", "in/"]).status == 200
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/keys", {"account": ""}),
+        ("/keys", {"access": ""}),
+        ("/keys", {"buckets": [""]}),
+        ("/keys", {"prefixes": [""]}),
+        ("/keys", {"expires_s": ""}),
+        ("/buckets", {"name": "slip", "account": ""}),
+        ("/buckets/public", {"name": "other", "prefix": ""}),
+        ("/lifecycle/resume", {"bucket": ""}),
+        ("/mirrors/remove", {"bucket": ""}),
+        ("/iam", {"account": "", **iam_request("IssueAccessKey")}),
+        ("/iam", iam_request("IssueAccessKey", UserName="")),
+        ("/iam", iam_request("IssueAccessKey", PolicyDocument="")),
+        ("/iam", iam_request("IssueAccessKey", PolicyDocument=" ")),
+        ("/iam", iam_request("IssueAccessKey", Access="")),
+        ("/iam", iam_request("IssueAccessKey", Expiration="")),
+        ("/iam", iam_request("PutUserAccess", Access="read", Buckets=[""])),
+    ],
+)
+def test_an_empty_field_does_not_select_its_default(node, path, body):
+    assert post(node, path, **body).status == 400

@@ -244,7 +244,7 @@ def test_bad_options_change_nothing(sos):
         ("set --internal-url http://id.invalid/other", None, 1, "path"),
         ("set --keys-file -", "", 2, "JWK set"),
         ("set --keys-file -", '{"keys": [{"kty": "EC", "d": "x"}]}', 2, "secret key"),
-        ("map --group '' --policy read-only", None, 2, "either"),
+        ("map --group '' --policy read-only", None, 2, "--group is empty"),
         ("map --policy read-only", None, 2, "either"),
         ("map --everyone --policy missing", None, 1, "does not exist"),
         ("unmap --group misspelt", None, 1, "No policy is mapped"),

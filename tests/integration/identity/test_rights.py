@@ -74,7 +74,7 @@ def test_wildcard_reveals_no_bucket_names(sos, node, s3, name):
         ("--bucket abc", 2),
         ("--access read --bucket *", 1),
         ("--access read --prefix a/", 1),
-        ("--access read --bucket abc --prefix ''", 1),
+        ("--access read --bucket abc --prefix ''", 2),
     ],
 )
 def test_bad_access_flags_create_nothing(sos, name, flags, code):

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from sos.admin.operations.trace import TracePage
 from sos.base.limits import MIB
 from sos.base.reporting.trace import TRACES_MAX, Poll
-from sos.cli.trace.command import trace
+from sos.cli.commands import sos
 from sos.cli.trace.coverage import SILENT_PAGES_MAX, Coverage
 from sos.s3.tracer import Tracer
 from tests.support.clock import ManualClock, ManualIds
@@ -119,6 +119,6 @@ def test_silent_gateway_is_reported_once(answering, reason):
     ],
 )
 def test_bad_filter_is_a_usage_error(flags):
-    result = CliRunner().invoke(trace, ["--admin", f"127.0.0.1:{free_ports(1)[0]}", *flags])
+    result = CliRunner().invoke(sos, ["trace", "--admin", f"127.0.0.1:{free_ports(1)[0]}", *flags])
     assert result.exit_code == 2
     assert flags[0] in result.output

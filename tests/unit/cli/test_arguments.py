@@ -4,13 +4,14 @@ The cases come from the tree of commands, so they also cover a command that is a
 """
 
 import re
+import shlex
 
 import click
 import pytest
 from click.testing import CliRunner
 
 from sos.cli import quantities
-from sos.cli.buckets.arguments import KEY_TEXT, KEY_TEXT_OR_EMPTY, Bucket
+from sos.cli.buckets.arguments import KEY_TEXT, Bucket
 from sos.cli.commands import sos
 from sos.cli.completion.kinds import Name, Names
 from sos.cli.node_options import NodeCommand
@@ -182,7 +183,7 @@ def test_a_node_takes_the_same_spellings_of_a_bucket():
 
 @cases(lambda path, param: param.opts == ["--prefix"] and not path.endswith(" list"))
 def test_a_prefix_is_taken_exactly(path, param):
-    assert param.type in (KEY_TEXT, KEY_TEXT_OR_EMPTY)
+    assert param.type is KEY_TEXT
     assert parse_one(path, param, " a b/ ") == " a b/ "
     for text in ("\udcff", "é" * 513):
         with pytest.raises(click.UsageError, match="UTF-8"):
@@ -272,3 +273,66 @@ def test_an_import_that_deletes_refuses_two_sources():
     done = CliRunner().invoke(sos, [*words.split(), "--delete"])
     assert done.exit_code == 2
     assert "different endpoints" in done.stderr
+
+
+# --- empty values ---------------------------------------------------------------------------------
+# A flag or an argument that decides access or deletion does not belong here.
+MAY_BE_EMPTY = """
+    key create --name, key limit --name, policy create --description,
+    issuer enable-sign-in --display-name, issuer create --internal-url, issuer set --internal-url,
+    bench --session-token, prove --session-token, status --admin, status --data, doctor --admin,
+    doctor --data, watch --prefix, watch --after, user list --prefix, group list --prefix,
+    role list --prefix, policy list --prefix, policy explain resource
+"""
+
+
+def accepts(path, param, text):
+    context = click.Context(sos)
+    for end in range(1, len(words := path.split()) + 1):
+        context = click.Context(find(" ".join(words[:end])), parent=context)
+    parser = click.Command(path, params=[param]).make_parser(context)
+    flag = param.opts[:1] if isinstance(param, click.Option) else ["--"]
+    try:
+        param.handle_parse_result(context, parser.parse_args([*flag, text])[0], [])
+    except click.UsageError:
+        return False
+    return True
+
+
+@pytest.mark.parametrize("text", ["", " ", "\r\n"])
+def test_no_flag_or_argument_takes_an_empty_value_for_its_default(text):
+    accepted = {
+        f"{path} {param.opts[0]}"
+        for path, param in PARAMS
+        if not getattr(param, "is_flag", False) and accepts(path, param, text)
+    }
+    expected = {name.strip() for name in MAY_BE_EMPTY.split(",")}
+    if text:  # Blanks are part of a key.
+        expected |= {f"{path} {param.opts[0]}" for path, param in PARAMS if param.type is KEY_TEXT}
+    assert accepted == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("key create --account ''", "--account is empty: give a value, or leave it out"),
+        ("key create --bucket one --bucket ''", "--bucket is empty"),
+        ("user key create '' --access read", "NAME is empty"),
+        ("config check dir --config ''", "--config is empty"),
+        ("key create --bucket one --prefix a/ --bucket two --prefix b/", "a key for each bucket"),
+    ],
+)
+def test_a_slip_is_refused_before_any_request(line, message):
+    done = CliRunner().invoke(sos, shlex.split(line), env={"SOS_ADMIN": "127.0.0.1:1"})
+    assert done.exit_code == 2
+    assert message in " ".join(done.stderr.split()).replace("[NAME]", "NAME")
+
+
+@cases(lambda path, param: param.opts == ["--prefix"] and param.multiple and "remove" not in path)
+def test_several_buckets_with_several_prefixes_are_refused(path, param):
+    flags = ["--access", "read", "--bucket", "one", "--prefix", "a/", "--bucket", "two"]
+    name = {"key create": [], "role create": ["name", "--trust", "file"]}.get(path, ["name"])
+    words = [*path.split(), *name, *flags, "--prefix", "b/", "--admin", "127.0.0.1:1"]
+    done = CliRunner().invoke(sos, words)
+    assert done.exit_code == 2
+    assert "every prefix in every bucket" in done.stderr

@@ -69,7 +69,11 @@ def test_random_edits_keep_every_other_grant(iam):
             iam("RemoveUserAccess", **ANN, Buckets=[bucket])
             levels = {place: held for place, held in levels.items() if place[0] != bucket}
         elif verb != "Remove":
-            iam(f"{verb}UserAccess", **ANN, Access=level, Buckets=buckets, Prefixes=prefixes)
+            grant = {**ANN, "Access": level, "Buckets": buckets, "Prefixes": prefixes}
+            if len(set(buckets)) > 1 and len(set(prefixes)) > 1:
+                assert iam.error(f"{verb}UserAccess", **grant) == "InvalidInput"
+                continue
+            iam(f"{verb}UserAccess", **grant)
             levels = {} if verb == "Put" else levels
             for place in [(bucket, prefix) for bucket in buckets for prefix in prefixes or [""]]:
                 levels[place] = "write" if levels.get(place) == "write" else level
