@@ -128,7 +128,7 @@ def perform[Body, Reply](
         address,
         operation.method,
         operation.path,
-        body=operation.encode(body),
+        body=operation.encode(body, secret),
         root_secret_key=secret,
     )
     return Answer(decode(document, operation.reply), document)
@@ -142,7 +142,7 @@ def attempt[Body](
     timeout_s: float = RESPONSE_S_MAX,
 ) -> AdminResponse:
     """Like ``perform``, for a caller that handles error replies itself."""
-    payload = json.dumps(operation.encode(body)).encode()
+    payload = json.dumps(operation.encode(body, secret)).encode()
     source = fixed_secret(secret)
     return send_signed(
         address, operation.method, operation.path, payload, source, timeout_s=timeout_s

@@ -186,7 +186,7 @@ async def _call_handler[Body, Reply](
     ):
         return error_response(403, denial)
     try:
-        body = route.operation.decode(payload)
+        body = route.operation.decode(payload, call.caller.secret)
         await call.check_denies(route.operation.resource, body)
         reply = await route.handler(call, body)
     except OperationFailed as error:

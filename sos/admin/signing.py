@@ -8,7 +8,7 @@
 
 The secret is never sent. An attacker who records or relays the exchange can neither replay the
 request, nor read or forge the response. A request body is not encrypted, so a secret in it is
-sealed separately, with ``seal_secret``.
+sealed separately: see ``sos.admin.operations.sealed_fields``.
 """
 
 from __future__ import annotations
@@ -99,7 +99,8 @@ def signer_headers(access_key: str, session_token: str) -> dict[str, str]:
 def seal_secret(secret: str, text: str, *, salt: bytes) -> str:
     """Encrypt ``text`` for a request body. ``salt`` is RANDOM_BYTES new random bytes."""
     assert len(salt) == RANDOM_BYTES
-    return (salt + _encrypt(_field_key(secret, salt), text.encode())).hex()
+    plaintext = text.encode(errors="surrogatepass")  # The node refuses such text by its own rules.
+    return (salt + _encrypt(_field_key(secret, salt), plaintext)).hex()
 
 
 def unseal_secret(secret: str, sealed: str) -> str | None:
@@ -107,7 +108,7 @@ def unseal_secret(secret: str, sealed: str) -> str | None:
     try:
         data = bytes.fromhex(sealed)
         text = _decrypt(_field_key(secret, data[:RANDOM_BYTES]), data[RANDOM_BYTES:])
-        return None if text is None else text.decode()
+        return None if text is None else text.decode(errors="surrogatepass")
     except ValueError:
         return None
 

@@ -49,7 +49,8 @@ class AdminClient:
         self, caller: Caller, operation: Operation[Body, Reply], body: Body
     ) -> Reply:
         """Run an operation with the user's key. Raises: ConsoleError."""
-        response = await self.send(caller, operation.method, operation.path, operation.encode(body))
+        document = operation.encode(body, caller.credentials.secret_key)
+        response = await self.send(caller, operation.method, operation.path, document)
         return msgspec.json.decode(_checked(response).body, type=operation.reply)
 
     async def send(self, caller: Caller, method: str, path: str, body: JsonObject) -> Response:

@@ -27,7 +27,6 @@ from sos.admin.operations.buckets import (
 )
 from sos.admin.operations.declaration import Operation
 from sos.admin.operations.keys import CREATE_KEY, REVOKE_KEY, ExistingKey, NewKey
-from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.host.platform import can_supervise, needs_linux
 from sos.testing import _clients
 from sos.testing._keeper import Keeper, KeptProcess, borrow_keeper
@@ -369,9 +368,7 @@ class Cluster:
         shutil.rmtree(node.data)
         self.start(0)
         for key, limits in self._keys.items():
-            salt = secrets.token_bytes(RANDOM_BYTES)
-            sealed = seal_secret(self.secret_key, key.secret_key, salt=salt)
-            imported = replace(limits, access_key=key.access_key, sealed_secret_key=sealed)
+            imported = replace(limits, access_key=key.access_key, secret_key=key.secret_key)
             self._post("restore a key", CREATE_KEY, imported)
 
     def _resume_or_start_single_node(self) -> None:

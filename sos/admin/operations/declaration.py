@@ -13,6 +13,7 @@ from msgspec import Meta, Struct
 from sos.admin.messages import JsonObject, OperationFailed
 from sos.admin.operations.codes import Code
 from sos.admin.operations.resources import OnBuckets
+from sos.admin.operations.sealed_fields import seal_fields, unseal_fields
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import in_words
 from sos.base.values import value
@@ -78,18 +79,22 @@ class Operation[Body, Reply]:
     audit: Audit
     always_sends: tuple[str, ...] = ()  # fields whose default belongs in the audit log
 
-    def encode(self, body: Body) -> JsonObject:
-        """Omit the fields that have their default, because an older node refuses unknown ones."""
+    def encode(self, body: Body, signer_secret: str) -> JsonObject:
+        """Return the JSON of a request, with its secrets sealed.
+
+        Fields that have their default are omitted, because an older node refuses unknown ones.
+        """
         document: JsonObject = msgspec.to_builtins(body)
         if isinstance(body, Struct):
             for field in msgspec.structs.fields(body):
                 is_default = getattr(body, field.name) == field.default
                 if is_default and field.name not in self.always_sends:
-                    document.pop(field.name, None)
+                    document.pop(field.encode_name, None)
+        seal_fields(self.body, document, signer_secret)
         return document
 
-    def decode(self, payload: bytes) -> Body:
-        """Decode and validate a body. An empty body counts as ``{}``. Raises: ValueError."""
+    def decode(self, payload: bytes, signer_secret: str) -> Body:
+        """Decode, unseal and validate a body. An empty one counts as ``{}``. Raises: ValueError."""
         try:
             document = json.loads(payload or b"{}")
             json.dumps(document, ensure_ascii=False).encode()  # rejects unpaired surrogates
@@ -99,11 +104,12 @@ class Operation[Body, Reply]:
             raise ValueError("the body is not a JSON object with UTF-8 strings")
         body = self.body
         if isinstance(body, msgspec.StructMeta) and body.__struct_config__.forbid_unknown_fields:
-            unknown = sorted(document.keys() - body.__struct_fields__)
+            unknown = sorted(document.keys() - body.__struct_encode_fields__)
             if unknown:
                 # Clients up to 0.7.0 read this wording.
                 message = f"unknown: {', '.join(unknown)}"
                 raise OperationFailed(400, message, Code.UNKNOWN_FIELD, fields=unknown)
+        unseal_fields(self.body, document, signer_secret)
         try:
             decoded = msgspec.convert(document, self.body)
         except msgspec.ValidationError as error:

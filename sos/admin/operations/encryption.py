@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
@@ -18,7 +18,9 @@ class DefaultEncryption(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class NewClusterKey(Struct, frozen=True, forbid_unknown_fields=True):
-    sealed_key: Annotated[str, Meta(description="The new key, sealed with the root secret key.")]
+    key: Annotated[str, Meta(description="The new key, sealed with the root secret key.")] = field(
+        name="sealed_key"
+    )
 
 
 class EncryptionState(Struct, frozen=True):

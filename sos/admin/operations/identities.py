@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta, Struct, field
 
 from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights
 from sos.admin.messages import ROOT_ACCOUNT, JsonObject
@@ -72,7 +72,9 @@ class Question(Struct, frozen=True, forbid_unknown_fields=True):
 
 class IssuerQuestion(Struct, frozen=True, forbid_unknown_fields=True):
     url: Annotated[str, Meta(max_length=300, description="By default, the token's issuer.")] = ""
-    sealed_token: Annotated[str, Meta(description="Encrypted like `sealed_secret_key`.")] = ""
+    token: Annotated[str, Meta(description="Encrypted like `sealed_secret_key`.")] = field(
+        name="sealed_token", default=""
+    )
     account: _Account = ROOT_ACCOUNT
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Annotated, Final, TypedDict
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from sos.admin.messages import ACCESS_LEVELS, ROOT_ACCOUNT, JsonObject
 from sos.admin.operations.codes import Code
@@ -51,15 +51,15 @@ class NewKey(Struct, frozen=True, forbid_unknown_fields=True):
         Meta(description="The key expires after this many seconds, at most 100 years."),
     ] = None
     access_key: Annotated[str | None, Meta(description="The id of a pair to import.")] = None
-    sealed_secret_key: Annotated[
+    secret_key: Annotated[
         str | None, Meta(description="Its secret, encrypted with the signer's secret key.")
-    ] = None
+    ] = field(name="sealed_secret_key", default=None)
 
     def check(self) -> None:
         check_name(self.name)
         check_level(self.level)
         check_pairs(self.buckets, self.prefixes)
-        if (self.access_key is None) != (self.sealed_secret_key is None):
+        if (self.access_key is None) != (self.secret_key is None):
             raise ValueError("an import needs both access_key and sealed_secret_key")
         if self.read_only is not UNSET and self.read_only != (self.level == "read"):
             raise ValueError(f"read_only contradicts access {self.level}: give only access")
@@ -161,7 +161,7 @@ CREATE_KEY = Operation(
     needs=Admin.IDENTITIES,
     audit=Audit(
         "key.create",
-        arguments=tuple(name for name in NewKey.__struct_fields__ if name != "sealed_secret_key"),
+        arguments=tuple(name for name in NewKey.__struct_fields__ if name != "secret_key"),
         result=("access_key",),
     ),
 )

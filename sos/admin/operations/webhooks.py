@@ -30,6 +30,9 @@ _KEY_BYTES_MAX: Final = 64
 _Name = Annotated[
     str, Meta(description="Required: 1 to 64 letters, digits, dots, underscores or hyphens.")
 ]
+_Sealed = Annotated[
+    str | None, Meta(description="[Replaces](#signing-a-request) the field without `sealed_`.")
+]
 
 
 class NewWebhook(Struct, frozen=True, forbid_unknown_fields=True):
@@ -45,12 +48,12 @@ class NewWebhook(Struct, frozen=True, forbid_unknown_fields=True):
     auth_token: Annotated[
         str | None, Meta(description="A bearer token, or a scheme and its credentials.")
     ] = None
-    sealed_auth_token: Annotated[
-        str | None, Meta(description="Replaces `auth_token`. Sealed like a `sealed_secret_key`.")
-    ] = None
     keep_secret: Annotated[
         bool, Meta(description="Keep a replaced webhook's secret if `secret` is null.")
     ] = False
+    sealed_url: _Sealed = None  # A URL may have a password, or a token in its path.
+    sealed_secret: _Sealed = None
+    sealed_auth_token: _Sealed = None
 
     def check(self) -> None:
         _check_name(self.name)
@@ -58,7 +61,7 @@ class NewWebhook(Struct, frozen=True, forbid_unknown_fields=True):
             _check_secret(self.secret)
         webhook_origin(self.url)
         if self.auth_token is not None:
-            check_token(self.auth_token, self.url)
+            _check_token(self.auth_token, self.url)
 
     @property
     def origin(self) -> str:
@@ -99,7 +102,7 @@ def _check_secret(secret: str) -> None:
         )
 
 
-def check_token(token: str, url: str) -> None:
+def _check_token(token: str, url: str) -> None:
     if broker_of(url) is not None:
         raise ValueError("a queue takes no bearer token: put its credentials in the URL")
     if len(token) > _TOKEN_CHARS_MAX or not _TOKEN.fullmatch(token):

@@ -7,7 +7,6 @@ from sos.admin.operations import encryption as ops
 from sos.admin.operations.declaration import Changed, NoArguments
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
-from sos.admin.signing import unseal_secret
 from sos.config.cluster_key import check_new_key
 
 
@@ -41,9 +40,7 @@ async def rotate_cluster_key(call: Call, new: ops.NewClusterKey) -> ops.KeyRotat
     `use` or `done`, and `waiting_for` names the members that have not completed it. A cluster that
     cannot begin a rotation gives 409.
     """
-    key = unseal_secret(call.stores.keys.root_key().secret_key, new.sealed_key)
-    if key is None:
-        raise ValueError("sealed_key was not sealed with the root secret key")
-    phase, waiting_for = await call.stores.member.consensus.node_tls.rotate_key(check_new_key(key))
+    key = check_new_key(new.key)
+    phase, waiting_for = await call.stores.member.consensus.node_tls.rotate_key(key)
     state = "done" if phase == "done" and not waiting_for else "working"
     return ops.KeyRotation(state=state, phase=phase, waiting_for=waiting_for)

@@ -6,7 +6,6 @@ from sos.admin.messages import Response, error_response
 from sos.admin.operations import identities as ops
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
-from sos.admin.signing import unseal_secret
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
@@ -106,11 +105,8 @@ def _parse_context(pairs: tuple[str, ...]) -> dict[str, str]:
 @ROUTES.serves(ops.CHECK_ISSUER)
 async def check_issuer(call: Call, question: ops.IssuerQuestion) -> ops.IssuerSteps:
     """Check a registered issuer or a token. Each of the `steps` has `step`, `result`, `detail`."""
-    token = question.sealed_token and unseal_secret(call.caller.secret, question.sealed_token)
-    if token is None:
-        raise ValueError("sealed_token was not sealed with the caller's secret key")
     identities = await call.stores.identities()
-    findings = await identities.check_issuer(question.account, question.url, token)
+    findings = await identities.check_issuer(question.account, question.url, question.token)
     return ops.IssuerSteps(
         steps=[ops.IssuerStep(row.step, row.result, row.detail) for row in findings]
     )

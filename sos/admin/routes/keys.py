@@ -14,7 +14,6 @@ from sos.admin.operations import keys as ops
 from sos.admin.operations.declaration import NoArguments, Page
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
-from sos.admin.signing import unseal_secret
 from sos.admin.stores.keys import KeyChange, KeyLimits, KeyPair, KeyRow
 from sos.base.errors import Conflict, NotFound
 from sos.shared.dates import format_iso_ms
@@ -72,11 +71,11 @@ async def create_key(call: Call, key: ops.NewKey) -> ops.KeyReply:
         account=key.account,
         lifetime_s=key.expires_s or 0,
     )
-    if key.access_key is None or key.sealed_secret_key is None:
+    if key.access_key is None or key.secret_key is None:
         pair = await call.stores.keys.create(limits, call.caller.title)
         reply = _pair_document(pair)
     else:
-        pair = _imported_pair(key.access_key, key.sealed_secret_key, call)
+        pair = _imported_pair(key.access_key, key.secret_key, call)
         await call.stores.keys.import_pair(pair, limits, call.caller.title)
         reply = ops.KeyReply(access_key=pair.access_key)
     if key.buckets or key.prefixes:
@@ -89,13 +88,10 @@ async def _check_limits(call: Call, access_key: str) -> None:
     call.notices.extend(await identities.effects.of_limits(access_key, call.caller))
 
 
-def _imported_pair(access_key: str, sealed: str, call: Call) -> KeyPair:
-    """Unseal and validate a pair. Errors quote neither half, which may have been swapped."""
+def _imported_pair(access_key: str, secret: str, call: Call) -> KeyPair:
+    """Validate a pair. Errors quote neither half, which may have been swapped."""
     if not _IMPORTED_ID.fullmatch(access_key):
         raise ValueError("an access key has 3 to 128 of A-Z, a-z, 0-9 and . _ @ + : ~ -")
-    secret = unseal_secret(call.caller.secret, sealed)
-    if secret is None:
-        raise ValueError("sealed_secret_key was not sealed with the signer's secret key")
     if len(secret) not in _SECRET_CHARS or not secret.isprintable():
         raise ValueError("a secret key is one line of 8 to 128 printable characters")
     if secret == call.stores.keys.root_key().secret_key:

@@ -11,20 +11,14 @@ from sos.admin.operations import mirrors as ops
 from sos.admin.operations.webhooks import origin_of
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
-from sos.admin.signing import unseal_secret
 
 
-def _checked(given: ops.Connection, call: Call) -> ops.Connection:
-    """Return the fields with a plain secret and a normalized URL. Raises: ValueError."""
-    secret = given.secret_key
-    if given.sealed_secret_key is not None:
-        secret = unseal_secret(call.caller.secret, given.sealed_secret_key)
-        if secret is None:
-            raise ValueError("sealed_secret_key was not sealed with the signer's secret key")
-    if (secret is None) != (given.access_key is None):
+def _checked(given: ops.Connection) -> ops.Connection:
+    """Return the fields with a normalized URL. Raises: ValueError."""
+    if (given.secret_key is None) != (given.access_key is None):
         raise ValueError("give an access key together with its secret key")
     url = None if given.url is None else _endpoint(given.url)
-    return structs.replace(given, url=url, secret_key=secret)
+    return structs.replace(given, url=url)
 
 
 def _endpoint(url: str) -> str:
@@ -61,7 +55,7 @@ async def add_mirror(call: Call, new: ops.NewMirror) -> ops.MirrorReply:
     mirrors = await call.stores.mirrors()
     return await mirrors.add(
         new.bucket,
-        _checked(new, call),
+        _checked(new),
         adopts=new.adopt,
         is_forced=new.force,
         authorize=partial(call.check_denies, ops.ADD_MIRROR.resource, new),
@@ -72,7 +66,7 @@ async def add_mirror(call: Call, new: ops.NewMirror) -> ops.MirrorReply:
 async def set_source(call: Call, new: ops.Connection) -> ops.MirrorReply:
     """Change the fields that are not null. Here, `*` selects only the mirrors that `*` added."""
     mirrors = await call.stores.mirrors()
-    return await mirrors.set_source(new.bucket, _checked(new, call))
+    return await mirrors.set_source(new.bucket, _checked(new))
 
 
 @ROUTES.serves(ops.PAUSE_MIRROR)

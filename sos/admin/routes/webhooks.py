@@ -9,7 +9,6 @@ from sos.admin.operations import webhooks as ops
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES
 from sos.admin.routing import Call
-from sos.admin.signing import unseal_secret
 
 
 @ROUTES.serves(ops.LIST_WEBHOOKS)
@@ -21,18 +20,12 @@ async def list_webhooks(call: Call, _: NoArguments) -> ops.WebhookList:
 @ROUTES.serves(ops.ADD_WEBHOOK)
 async def add_webhook(call: Call, new: ops.NewWebhook) -> ops.AddedWebhook:
     """Register a webhook. Return its `arn`, and a new `secret`, which no other route returns."""
-    token = new.auth_token
-    if new.sealed_auth_token is not None:
-        token = unseal_secret(call.caller.secret, new.sealed_auth_token)
-        if token is None:
-            raise ValueError("sealed_auth_token was not sealed with the signer's secret key")
-        ops.check_token(token, new.url)
     return await call.stores.webhooks.add(
         new.name,
         new.url,
         origin=new.origin,
         secret=new.secret,
-        auth_token=token,
+        auth_token=new.auth_token,
         replaces=new.replace,
         keeps_secret=new.keep_secret,
     )

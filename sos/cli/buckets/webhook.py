@@ -7,13 +7,17 @@ import sys
 from typing import Final
 
 import click
+from msgspec import structs
 
-from sos.admin.client import decode
+from sos.admin.client import AdminRefused, Answer, decode, request_json
+from sos.admin.endpoint import AdminEndpoint
+from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.webhooks import (
     ADD_WEBHOOK,
     LIST_WEBHOOKS,
     REMOVE_WEBHOOK,
+    AddedWebhook,
     NewWebhook,
     WebhookRemoval,
     WebhookRow,
@@ -21,14 +25,14 @@ from sos.admin.operations.webhooks import (
 from sos.base.text.durations import approximate_duration
 from sos.base.text.text_input import decode_text, trim
 from sos.cli.confirmation import confirm, yes_option
-from sos.cli.credentials import data_option, seal_for_node
+from sos.cli.credentials import data_option, signing_secret
 from sos.cli.options import TRIMMED, UserPath, fail
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.text import columns
 from sos.cli.verbs import Verbs
 from sos.host.filesystem.user_files import read_file
-from sos.net.address import Address
+from sos.net.address import Address, is_loopback
 
 _LINE_BYTES_MAX: Final = 4096
 
@@ -87,12 +91,14 @@ def create(
     if url == "-":
         url = trim(sys.stdin.buffer.readline(_LINE_BYTES_MAX).decode(errors="replace"))
     secret = None if secret_file is None else _read_secret("--secret-file", secret_file)
-    sealed = None
-    if auth_token_file is not None:
-        token = _read_secret("--auth-token-file", auth_token_file)
-        sealed = seal_for_node(data, token)
-    body = NewWebhook(name, url, secret, replace, sealed_auth_token=sealed, keep_secret=keep_secret)
-    added, document = ask(admin, data, ADD_WEBHOOK, body)
+    token = None if auth_token_file is None else _read_secret("--auth-token-file", auth_token_file)
+    body = NewWebhook(name, url, secret, replace, auth_token=token, keep_secret=keep_secret)
+    try:
+        added, document = ask(admin, data, ADD_WEBHOOK, body)
+    except AdminRefused as error:
+        if error.code != Code.UNKNOWN_FIELD or "sealed_url" not in error.fields:
+            raise
+        added, document = _add_with_clear_url(admin, data, body)
     if secret is not None:
         del document["secret"]
     if added.warning:
@@ -104,6 +110,27 @@ def create(
     if added.secret and secret is None:
         click.echo(f"signing secret {added.secret}")
         click.echo("Keep the secret now: it is not shown again.", err=True)
+
+
+def _add_with_clear_url(admin: Address, data: str | None, body: NewWebhook) -> Answer[AddedWebhook]:
+    """Register a webhook through a node of release 0.9.0, which can unseal only the token.
+
+    Anyone on the path can forge that node's refusal, so no credential is sent again in clear. The
+    rest of the URL may also be secret, and therefore needs a private connection.
+    """
+    endpoint = AdminEndpoint.of(admin)
+    is_private = endpoint.tls is not None or is_loopback(endpoint.authority)
+    if body.secret is not None or "@" in body.url or not is_private:
+        fail(
+            f"the node at {admin} runs an older release, which would need the webhook's URL and "
+            "secret in clear: ask an upgraded node with --admin"
+        )
+    secret = signing_secret(data)
+    request = ADD_WEBHOOK.encode(structs.replace(body, url=""), secret) | {"url": body.url}
+    document = request_json(
+        admin, ADD_WEBHOOK.method, ADD_WEBHOOK.path, body=request, root_secret_key=secret
+    )
+    return Answer(decode(document, AddedWebhook), document)
 
 
 def _read_secret(flag: str, path: str) -> str:

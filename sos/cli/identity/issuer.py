@@ -321,17 +321,14 @@ def check(client: Client, token_file: str | None, url: str | None) -> None:
     Exits with 1 if a step fails. Roles are tried without the condition keys of a connection, such
     as aws:SourceIp. Only a real sign-in tests the client secret and the redirect URI.
     """
-    sealed_token = ""
+    token = ""
     if token_file is not None:
         token = trim(read_text("--token-file", token_file))
         if not 0 < len(token.encode()) <= TOKEN_CHARS_MAX:
             fail(f"--token-file {token_file}: expected 1 to {TOKEN_CHARS_MAX} characters", 2)
-        sealed_token = seal_for_node(client.data, token)
     elif not url:
         raise click.UsageError("give the issuer's URL or --token-file")
-    reply, answer = client.post(
-        CHECK_ISSUER, IssuerQuestion(url or "", sealed_token, client.account)
-    )
+    reply, answer = client.post(CHECK_ISSUER, IssuerQuestion(url or "", token, client.account))
     steps = reply.steps
     client.report(answer, *columns((step.result, step.step, step.detail) for step in steps))
     if steps[-1].result == "failed":

@@ -15,10 +15,9 @@ from sos.admin.endpoint import AdminEndpoint
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.encryption import ROTATE_CLUSTER_KEY, NewClusterKey
 from sos.admin.operations.members import ACCEPT_CLOCK, RAISE_LEVEL
-from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.text.durations import describe_duration
 from sos.cli.confirmation import confirm, require_terminal
-from sos.cli.credentials import data_option, root_secret
+from sos.cli.credentials import data_option
 from sos.cli.operations.cluster_settings import set_setting, show
 from sos.cli.options import UserPath, fail
 from sos.cli.quantities import Timespan
@@ -119,9 +118,7 @@ def rotate_key(
     Every member must be running, and the cluster must require TLS. If the command is interrupted,
     run it again with the same file. Afterwards, put the new key into each node's settings.
     """
-    secret = root_secret(data)
-    key = _new_key(new_key_file)
-    body = NewClusterKey(seal_secret(secret, key, salt=secrets.token_bytes(RANDOM_BYTES)))
+    body = NewClusterKey(_new_key(new_key_file))
     progress = _follow(admin, data, body, timeout_s)
     if as_json:
         click.echo(json.dumps(progress, indent=2))

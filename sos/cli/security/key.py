@@ -52,7 +52,12 @@ from sos.cli.quantities import DURATION_S
 from sos.cli.repetition import one_value_option
 from sos.cli.replies import ask, checked, list_all
 from sos.cli.rights import ListedRights, fetch_rights, list_rights, rights_text
-from sos.cli.security.key_pairs import ONE_LEVEL_PER_KEY, import_options, print_pair, sealed_import
+from sos.cli.security.key_pairs import (
+    ONE_LEVEL_PER_KEY,
+    import_options,
+    imported_secret,
+    print_pair,
+)
 from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.target.profile import own_profile_flag
@@ -188,7 +193,6 @@ def create(
         raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")
     refuse_ambiguous_pairs(buckets, prefixes)
     read_only = read_only or access == "read"
-    sealed = sealed_import(data, access_key, secret_key_file)
     body = NewKey(
         name=name,
         account=account,
@@ -198,8 +202,8 @@ def create(
         read_only=read_only or UNSET,
         access="write" if access == "write" else UNSET,
         expires_s=expires_s or None,
-        access_key=access_key if sealed else None,
-        sealed_secret_key=sealed or None,
+        access_key=access_key,
+        secret_key=imported_secret(access_key, secret_key_file),
     )
     try:
         pair = ask(admin, data, CREATE_KEY, body).document

@@ -31,7 +31,7 @@ ONE_LEVEL_PER_KEY: Final = (
 
 
 def import_options[Function: Callable[..., Any]](function: Function) -> Function:
-    """Add the flags that import an existing pair. ``sealed_import`` reads them."""
+    """Add the flags that import an existing pair. ``imported_secret`` reads them."""
     access_key = one_value_option(
         "--access-key", metavar="ID", type=TRIMMED, help="Import an existing pair with this id."
     )
@@ -45,12 +45,18 @@ def import_options[Function: Callable[..., Any]](function: Function) -> Function
 
 
 def sealed_import(data: str | None, access_key: str | None, path: str | None) -> str | None:
-    """Return the sealed secret of the pair to import, or None if there is no import."""
+    """Like ``imported_secret``, for the ``sealed_arguments`` of an IAM action."""
+    secret = imported_secret(access_key, path)
+    return secret and seal_for_node(data, secret)
+
+
+def imported_secret(access_key: str | None, path: str | None) -> str | None:
+    """Return the secret of the pair to import, or None if there is no import."""
     if (access_key is None) != (path is None):
         raise click.UsageError("an import needs both --access-key and --secret-key-file")
     if path is None:
         return None
-    return seal_for_node(data, read_secret("--secret-key-file", path, "secret key"))
+    return read_secret("--secret-key-file", path, "secret key")
 
 
 def print_pair(body: JsonObject, as_json: bool) -> None:

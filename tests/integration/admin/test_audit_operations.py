@@ -57,7 +57,7 @@ def audited(tmp_path_factory):
 def test_every_operation_is_run_and_logs_its_fields():
     assert ADMIN_CASES.keys() | ACTIONS_OF_STORIES == ADMIN_OPERATIONS.keys()
     for action, operation in ADMIN_OPERATIONS.items():
-        fields = set(getattr(operation.body, "__struct_fields__", ()))
+        fields = set(getattr(operation.body, "__struct_encode_fields__", ()))
         unlogged = fields - set(operation.audit.arguments)
         assert unlogged == set(UNLOGGED_FIELDS.get(action, "").split()), action
 

@@ -95,9 +95,9 @@ def test_refusal_carries_the_nodes_code_and_fields(admin):
 
 
 def test_request_omits_the_defaults_that_the_audit_log_does_not_need():
-    assert CREATE_KEY.encode(NewKey(name="ci")) == {"name": "ci"}
-    assert ADD_DISK.encode(NewDisk("/mnt")) == {"path": "/mnt", "replace": False}
-    assert SET_QUOTA.encode(NewQuota("logs", bytes=None)) == {"name": "logs", "bytes": None}
+    assert CREATE_KEY.encode(NewKey(name="ci"), "") == {"name": "ci"}
+    assert ADD_DISK.encode(NewDisk("/mnt"), "") == {"path": "/mnt", "replace": False}
+    assert SET_QUOTA.encode(NewQuota("logs", bytes=None), "") == {"name": "logs", "bytes": None}
 
 
 def test_the_node_refuses_an_invalid_request(admin):

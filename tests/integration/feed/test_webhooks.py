@@ -4,6 +4,7 @@ import base64
 import itertools
 import json
 import urllib.request
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from tests.support.cluster.membership import address_of
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.operator import error_code, refusal, run, run_json, s3_client
 from tests.support.cluster.restores import admin_of, back_up, sos_json
+from tests.support.faults.recording_relay import RecordingRelay
 
 # No test here writes an object that a rule selects, so nothing is ever sent to this URL.
 URL = "http://user:hidden-password@127.0.0.1:9/hidden-path?token=hidden-token"
@@ -77,6 +79,19 @@ def test_add_shows_the_secret_once_and_nothing_else_shows_it_or_the_url(node, tm
             assert hidden.encode() not in content
 
 
+def test_an_eavesdropper_sees_neither_the_url_nor_the_secret(node, tmp_path):
+    (tmp_path / "secret").write_text(SECRET)
+    with RecordingRelay(node.admin_port) as relay:
+        relayed = SimpleNamespace(host="127.0.0.1", admin_port=relay.port)
+        words = ("webhook", "create", "relayed", URL, "--secret-file", str(tmp_path / "secret"))
+        run_json(relayed, *words)
+        traffic = b"".join(relay.take(overlap_bytes=1)).decode("latin-1")
+    assert "relayed" in traffic
+    assert "hidden" not in traffic
+    assert SECRET not in traffic
+    assert listed(node)["relayed"]["origin"] == "http://127.0.0.1:9"
+
+
 @pytest.mark.parametrize(
     ("words", "message"),
     [
@@ -87,6 +102,7 @@ def test_add_shows_the_secret_once_and_nothing_else_shows_it_or_the_url(node, tm
         (("bad", "http://[::1/hidden"), "valid host"),
         (("bad", "http://127.0.0.1:hidden/"), "valid host"),
         (("bad", "http://127.0.0.1/hidden\r\nx"), "encode it"),
+        (("bad", "http://127.0.0.1/hidden\udcff"), "encode it"),
         (("bad", "http://127.0.0.1/" + "hidden" * 400), "longer than"),
         (("bad", URL, "--secret-file", __file__), "a signing secret is"),
     ],

@@ -186,4 +186,4 @@ def test_pauses_are_independent_and_visible_without_harming_health(cluster):
     assert "active" in run(node, "lifecycle", "resume", BUCKET).stdout
     for command in ("status", "pause", "resume"):
         assert "no bucket missing" in refusal(node, "lifecycle", command, "missing")
-        assert "400" in refusal(node, "lifecycle", command, "")
+        assert "is empty" in refusal(node, "lifecycle", command, "")

@@ -59,5 +59,5 @@ UNLOGGED_FIELDS = {
     "policy.explain": "resource is_role context",
     "scrub.start": "request",
     "trace": "access_key statuses slower_than_ms",
-    "webhook.add": "url secret auth_token sealed_auth_token keep_secret",
+    "webhook.add": "url secret auth_token keep_secret sealed_url sealed_secret sealed_auth_token",
 }

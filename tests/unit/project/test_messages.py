@@ -65,7 +65,7 @@ def test_no_admin_route_refuses_a_field_with_a_pattern():
             continue
         for field in getattr(route.operation.body, "__struct_encode_fields__", ()):
             try:
-                route.operation.decode(f'{{"{field}": "? ?"}}'.encode())
+                route.operation.decode(f'{{"{field}": "? ?"}}'.encode(), "secret")
             except ValueError as error:
                 errors.append(str(error))
     assert any("hexadecimal digits" in error for error in errors)
