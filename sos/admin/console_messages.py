@@ -43,7 +43,7 @@ class Profile:
     """Who is signed in, and what the page should offer them."""
 
     is_plain_key: bool  # a key of `sos key`, to which no identity policy applies
-    may_see_cluster: bool
+    may_see_cluster: bool  # The status names the buckets and the webhooks of all accounts.
     admin_actions: tuple[str, ...]
     buckets: tuple[str, ...]  # the key's limits, which tell the page where to start
     prefixes: tuple[str, ...]

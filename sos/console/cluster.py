@@ -45,7 +45,7 @@ class _DemoAction(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ClusterRoutes:
-    """The cluster's state names no key and no object. A user needs a permission to see it."""
+    """The cluster's state names no key and no object, but the buckets of every account."""
 
     def __init__(self, config: Config, admin: AdminClient, logins: Logins, clock: Clock) -> None:
         self._config = config
@@ -107,8 +107,12 @@ class ClusterRoutes:
             raise ConsoleError(403, f"This needs the permission {Admin.CLUSTER}.")
 
     async def _require_cluster_access(self, call: Call) -> None:
-        if not (call.session.is_plain_key or (await self._logins.profile(call)).may_see_cluster):
-            raise ConsoleError(403, f"The cluster's state needs the permission {CLUSTER_ACTION}.")
+        if not (await self._logins.profile(call)).may_see_cluster:
+            raise ConsoleError(
+                403,
+                "The cluster's state needs a key of the root account without limits. A user also "
+                f"needs the permission {CLUSTER_ACTION}.",
+            )
 
     async def _findings(self, call: Call, status: JsonObject) -> list[JsonObject]:
         findings = diagnose(status)

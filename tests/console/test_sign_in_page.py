@@ -34,7 +34,7 @@ def test_revoked_key_returns_to_the_sign_in_page(open_console, admin, bucket):
     page = open_console((key["access_key"], key["secret_key"]))
     browse(page, bucket)
     expect(page.get_by_role("navigation", name="Main").get_by_role("link")).to_have_text(
-        ["Overview", "Buckets", "Connect"]
+        ["Buckets", "Connect"]
     )
     admin("POST", "/keys/revoke", {"access_key": key["access_key"]})
     click(page, "Refresh")

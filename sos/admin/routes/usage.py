@@ -21,9 +21,9 @@ async def show_usage(call: Call, body: ops.UsageQuery) -> ops.UsageReport | Resp
     because it was removed. The traffic of that step, and the `totals`, may then be too low.
 
     The root key and every key of `sos key` may call this too. A user needs `admin:ServerInfo` or
-    any administrator's action, as for the console's overview.
+    any administrator's action.
     """
     login = call.caller.login
-    if login is not None and not (await call.stores.logins()).may_see_cluster(login):
+    if login is not None and not (await call.stores.logins()).may_see_totals(login):
         return error_response(403, f"this needs the permission {CLUSTER_ACTION}")
     return await usage_report(call.stores.member, body.range)

@@ -37,7 +37,7 @@ from sos.iam.oidc.grants import granted_policies
 from sos.iam.oidc.issuers import Issuer
 from sos.iam.oidc.tokens import TokenRefused
 from sos.iam.sessions import SessionIssuer
-from sos.s3.access.administration import Login, admin_denials
+from sos.s3.access.administration import Login, admin_denials, may_see_other_accounts
 from sos.s3.access.bucket_listing import BucketListing
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy.context import Sender, context_of_connection, context_of_stand_in
@@ -125,8 +125,8 @@ class ConsoleLogins:
         return self._context_of(request)
 
     @staticmethod
-    def may_see_cluster(login: Login) -> bool:
-        """Whether a login may see the cluster's state. A key of `sos key` always may."""
+    def may_see_totals(login: Login) -> bool:
+        """Whether a login may see the usage of the whole store. A key of `sos key` always may."""
         caller = login.caller
         return (
             caller.is_plain
@@ -142,7 +142,7 @@ class ConsoleLogins:
             if key is not None and key.is_usable and not key.incarnation:
                 return Profile(
                     is_plain_key=True,
-                    may_see_cluster=True,
+                    may_see_cluster=may_see_other_accounts(key),
                     admin_actions=tuple(Admin) if key.root else (),
                     buckets=key.buckets,
                     prefixes=key.prefixes,
@@ -161,7 +161,7 @@ class ConsoleLogins:
         login = Login(caller=caller, context=context, bucket_context=context, denials=denials)
         return Profile(
             is_plain_key=False,
-            may_see_cluster=self.may_see_cluster(login),
+            may_see_cluster=self.may_see_totals(login) and may_see_other_accounts(caller.key),
             admin_actions=tuple(name for name, why in denials.items() if not why),
             buckets=caller.key.buckets,
             prefixes=caller.key.prefixes,

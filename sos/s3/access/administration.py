@@ -14,6 +14,7 @@ from sos.s3.access.whole_prefix import decide_on_prefix
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from sos.catalog.schema.model import AccessKeyRecord
     from sos.s3.auth.caller import Caller
 
 
@@ -30,6 +31,15 @@ class Login:
 def admin_denials(caller: Caller, context: Mapping[str, str]) -> dict[Admin, str]:
     """Return for each action why the caller lacks it, or "" if the caller has it."""
     return {action: _denial(caller, action, context) for action in Admin}
+
+
+def may_see_other_accounts(key: AccessKeyRecord) -> bool:
+    """Whether a key's account and limits let it see the names that other accounts have chosen."""
+    return not (key.account or _is_limited(key))
+
+
+def _is_limited(key: AccessKeyRecord) -> bool:
+    return bool(key.read_only or key.objects_only or key.buckets or key.prefixes)
 
 
 def bucket_denial(
@@ -49,14 +59,13 @@ def bucket_denial(
 
 
 def _denial(caller: Caller, action: Admin, context: Mapping[str, str]) -> str:
-    key = caller.key
     if caller.is_root:
         return ""
     if caller.principal.policies is None:
         return "the access key belongs to no user"
     if caller.account:
         return "only users of the root account can administer the cluster"
-    if key.read_only or key.objects_only or key.buckets or key.prefixes:
+    if _is_limited(caller.key):
         return "the access key is limited"
     if caller.role is not None and caller.session is not None and caller.session.parent_key:
         # With iam:* alone, a caller can become any ordinary user that the role trusts.

@@ -235,7 +235,7 @@ def test_totals_need_the_right_to_see_the_cluster_and_a_known_range(tmp_path):
             return root.new_user(name, {"Effect": "Allow", "Action": action, "Resource": "*"})
 
         for key, status in (
-            (root.new_key(read_only=True), 200),
+            (root.new_key(), 200),
             (user_with("watcher", "admin:ServerInfo"), 200),
             (user_with("keeper", "sos:AdminBuckets"), 200),
             (user_with("writer", "s3:*"), 403),
@@ -244,6 +244,8 @@ def test_totals_need_the_right_to_see_the_cluster_and_a_known_range(tmp_path):
             assert user.api("GET", "cluster").status == status
             assert user.api("GET", "usage").status == status
             assert user.admin("GET", "/usage").status == status
+        reader = ConsoleClient(node).sign_in(**root.new_key(read_only=True))
+        assert reader.admin("GET", "/usage").status == 200  # The totals have no names.
         assert ConsoleClient(node).api("GET", "usage").status == 401
         assert node.admin("/usage")[0] == 403
         assert len(root.admin("GET", "/usage", {"range": "month"}).json["p99_ms"]) == 720

@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
+from sos.admin.routes import ROUTES
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.console_client import ConsoleClient
 from tests.support.oidc.console_sign_in import SOURCES, refusal, register, sign_in, start
@@ -111,6 +112,54 @@ def test_cluster_state_follows_the_policy_and_its_conditions(root):
     assert elsewhere.api("GET", "cluster").status == 403
     root.iam("DeleteUserPolicy", UserName="watcher", PolicyName="own")
     assert user.api("GET", "cluster").status == 403
+
+
+def tenant_user(root):
+    user = {"UserName": "tenant"}
+    policy = {"Version": "2012-10-17", "Statement": [allow("s3:*"), allow("admin:ServerInfo")]}
+    policy["Statement"][1].pop("Resource", None)
+    inline = {"PolicyName": "own", "PolicyDocument": json.dumps(policy)}
+    steps = {"CreateUser": user, "PutUserPolicy": user | inline, "CreateAccessKey": user}
+    actions = [{"action": name, "arguments": arguments} for name, arguments in steps.items()]
+    reply = root.admin("POST", "/iam", {"account": "tenant", "actions": actions})
+    key = reply.json["results"][-1]["AccessKey"]
+    return {"access_key": key["AccessKeyId"], "secret_key": key["SecretAccessKey"]}
+
+
+def everything_shown(login):
+    """Return the answers of every route that reads without being given a name."""
+    routes = ["session", "sso", "cluster", "doctor", "usage", "buckets", "buckets/ranking", "s3"]
+    replies = [login.api("GET", route) for route in routes]
+    replies += [
+        login.admin("GET", path) for method, path, _ in ROUTES.declared() if method == "GET"
+    ]
+    replies.append(login.admin("POST", "/iam/own", {"actions": [{"action": "ListAccessKeys"}]}))
+    return b"".join(reply.body for reply in replies)
+
+
+def test_limited_keys_and_other_accounts_see_no_foreign_names(root):
+    for account in ("tenant", "foreign-account"):
+        assert root.admin("POST", "/accounts", {"name": account}).status == 200
+    bucket = {"name": "foreign-bucket", "account": "foreign-account"}
+    assert root.admin("POST", "/buckets", bucket).status == 200
+    assert root.admin("POST", "/lifecycle/pause", {"bucket": "foreign-bucket"}).status == 200
+    webhook = {"name": "foreign-hook", "url": "http://127.0.0.1:9/"}
+    assert root.admin("POST", "/webhooks", webhook).status == 200
+    assert b"foreign-" in root.api("GET", "cluster").body
+
+    limits = [{"account": "tenant"}, {"access": "read"}, {"buckets": ["team"]}, {"prefixes": ["a"]}]
+    for key in [*(root.new_key(**limit) for limit in limits), tenant_user(root)]:
+        login = ConsoleClient(root.node).sign_in(**key)
+        assert b"foreign-" not in everything_shown(login)
+        assert not login.api("GET", "session").json["may_see_cluster"]
+        assert login.api("GET", "buckets?name=foreign-bucket").json["buckets"] == []
+        assert login.api("GET", "buckets/usage?name=foreign-bucket").status != 200
+
+    key = root.new_key()
+    login = ConsoleClient(root.node).sign_in(**key)
+    assert login.api("GET", "cluster").status == 200
+    root.admin("POST", "/keys/limit", {"access_key": key["access_key"], "buckets": ["team"]})
+    assert login.api("GET", "cluster").status == 403
 
 
 def test_claim_selects_no_policy_under_a_path(root, issuer):
