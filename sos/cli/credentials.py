@@ -27,7 +27,7 @@ from sos.config.addresses_file import read_addresses
 from sos.config.cluster_key import plain_key
 from sos.config.root_keys_file import RootPair
 from sos.config.secret_files import read_cluster_key, secret_variable
-from sos.config.secret_text import parse_root_secret
+from sos.config.secret_text import parse_root_secret, without_keys
 from sos.net.address import Address
 
 
@@ -184,7 +184,7 @@ def cluster_key(path: str | None) -> str:
     try:
         return plain_key(read_cluster_key(path))
     except ValueError as error:
-        fail(f"--cluster-key-file {path}: {error}", 2)
+        fail(f"--cluster-key-file {without_keys(path)}: {error}", 2)
 
 
 def from_environment(variable: str) -> str:

@@ -12,6 +12,7 @@ from sos.base.text.text_input import decode_text
 from sos.config.environment_file import doubtful_lines, parse_assignments
 from sos.config.minio_settings import parse_switch, protection_advice
 from sos.config.secret_files import read_secret_file
+from sos.config.secret_text import without_keys
 from sos.config.service_variables import is_service_variable
 from sos.host.filesystem.user_files import read_file
 
@@ -118,7 +119,7 @@ class Variables:
             return read()
         except ValueError as error:
             self.has_unreadable_file = True
-            self.fail(f"{source} {path}: {error}")
+            self.fail(f"{source} {without_keys(path)}: {error}")
             return ""
 
     def fail(self, problem: str) -> None:
@@ -132,7 +133,9 @@ class Variables:
             os.stat(path)
         except FileNotFoundError:
             if path not in _IMAGE_FILES:
-                self.absent_files.append(f"MINIO_{name} {path} does not exist, and is ignored")
+                self.absent_files.append(
+                    f"MINIO_{name} {without_keys(path)} does not exist, and is ignored"
+                )
             return True
         except OSError:  # The working directory may be closed to this user.
             return path in _IMAGE_FILES

@@ -41,6 +41,7 @@ from sos.config.parsers import NAME_PATTERN, Seed
 from sos.config.region_file import recorded_region
 from sos.config.rendering import toml_value
 from sos.config.secret_files import read_cluster_key, read_secret_file
+from sos.config.secret_text import without_keys
 from sos.host.memory.memory_budget import gateways_for, memory_bytes
 from sos.host.platform import can_supervise, needs_linux, needs_supervisor
 from sos.host.storage.atomic_file import decode_document
@@ -401,7 +402,7 @@ def _assemble_secrets(draft: Draft, *, is_alone: bool) -> Secrets:
         try:
             key = read_cluster_key(path)
         except ValueError as error:
-            problems.append(f"--cluster-key-file {path}: {error}")
+            problems.append(f"--cluster-key-file {without_keys(path)}: {error}")
     elif key.encode(errors="replace").decode() != key:
         problems.append("SOS_CLUSTER_KEY is not UTF-8 text (try: openssl rand -hex 32)")
     if key and len(key) < CLUSTER_KEY_CHARS_MIN:
@@ -427,7 +428,7 @@ def _read_root_files(draft: Draft) -> None:
             try:
                 given[name] = read_secret_file(path)
             except ValueError as error:
-                draft.problems.append(f"{variable}_FILE {path}: {error}")
+                draft.problems.append(f"{variable}_FILE {without_keys(path)}: {error}")
 
 
 def _with_admin_token(given: Secrets, draft: Draft) -> Secrets:
@@ -439,7 +440,7 @@ def _with_admin_token(given: Secrets, draft: Draft) -> Secrets:
         try:
             token = read_token(path)
         except ValueError as error:
-            draft.problems.append(f"--admin-token-file {path}: {error}")
+            draft.problems.append(f"--admin-token-file {without_keys(path)}: {error}")
     if token and draft.given["admin"].get("auth") != "all":
         draft.warnings.append("the admin token protects nothing without --admin-auth all")
     return replace(given, admin_token=token)

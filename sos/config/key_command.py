@@ -13,6 +13,7 @@ import zlib
 from typing import Final, NamedTuple
 
 from sos.config.model import secret_variables
+from sos.config.secret_text import without_keys
 from sos.host.process.program_output import ProgramFailed, read_output
 from sos.host.shell import split_words
 
@@ -54,7 +55,7 @@ class KeyCommand:
             )
         if not os.path.exists(program):  # Misplaced quotes may have joined the arguments to it.
             program = re.split(r"(?<=\S)[\s,]", program)[0]
-        shown = "".join(char if char.isprintable() else "?" for char in program)
+        shown = "".join(char if char.isprintable() else "?" for char in without_keys(program))
         self.name = f"{COMMAND_FLAG} {shown[:_NAME_CHARS_MAX]}"
 
     def run(self, cancelled: threading.Event | None = None) -> bytes:

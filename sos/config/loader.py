@@ -20,6 +20,7 @@ from sos.config.assembly import Draft, build_config
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.model import SETTINGS, Config
 from sos.config.parsers import COMMAND
+from sos.config.secret_text import without_keys
 from sos.config.service_variables import is_service_variable
 from sos.config.settings import Setting
 from sos.host.cpu.cpu_count import usable_cpus
@@ -143,7 +144,7 @@ def _parse_into(draft: Draft, setting: Setting, text: str, source: str) -> None:
             cleaned = text if value_format.keeps_blanks else trim(text)
         draft.given[setting.section][setting.name] = value_format.parse(cleaned)
     except ValueError as error:
-        shown = "" if setting.option.is_secret else f" {text!r}"
+        shown = "" if setting.option.is_secret else f" {without_keys(text)!r}"
         draft.problems.append(f"{source}{shown}: {error}")
         draft.invalid_keys.add(setting.key)
 

@@ -22,6 +22,7 @@ from sos.config.key_command import (
     stored_reading,
 )
 from sos.config.model import Secrets
+from sos.config.secret_text import without_keys
 from sos.host.filesystem.user_files import read_file
 
 KEYS_MAX: Final = 64
@@ -110,7 +111,7 @@ def read_key_source(*, text: str = "", path: str = "", command: str = "") -> Key
     try:
         return KeyReading(_read_key_file(path) if path else parse_master_keys(text))
     except ValueError as error:
-        source = f"--master-key-file {path}" if path else "SOS_MASTER_KEY"
+        source = f"--master-key-file {without_keys(path)}" if path else "SOS_MASTER_KEY"
         return KeyReading(problem=f"{source}: {error}")
 
 

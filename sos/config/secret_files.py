@@ -6,6 +6,7 @@ import os
 
 from sos.base.text.text_input import decode_text, trim
 from sos.config.cluster_key import key_from_file
+from sos.config.secret_text import without_keys
 from sos.host.filesystem.user_files import read_file
 
 
@@ -30,7 +31,7 @@ def secret_variable(name: str) -> str:
     try:
         return read_secret_file(os.path.expanduser(path))
     except ValueError as error:
-        raise ValueError(f"{name}_FILE {path}: {error}") from error
+        raise ValueError(f"{name}_FILE {without_keys(path)}: {error}") from error
 
 
 def read_cluster_key(path: str) -> str:

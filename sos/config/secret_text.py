@@ -1,4 +1,4 @@
-"""Parses the admin token and the root secret, for both settings and commands. Pure."""
+"""Parses the admin token and the root secret, and hides keys in messages. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,13 @@ from typing import Final
 from sos.base.text.text_input import BYTE_ORDER_MARK, trim
 
 _TOKEN: Final = re.compile(r"[!-~]{16,1024}")
+# Hex digits, the second half of NAME:BASE64, or padded base64. A key may also have been cut short.
+_KEY: Final = re.compile(r"[0-9a-fA-F]{32,}|(?<=:)\s*[\w+/-]{22,}=*|[\w+/-]{43,}=+")
+
+
+def without_keys(text: str) -> str:
+    """Make a secret's path or program safe to show, in case the secret was given in its place."""
+    return _KEY.sub("[hidden, because it looks like a key]", text)
 
 
 def parse_token(text: str) -> str:
