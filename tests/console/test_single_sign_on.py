@@ -57,7 +57,8 @@ def urls(node, root, tmp_path_factory):
     command = ["node", ROOT / "tests/support/oidc/provider.mjs", json.dumps(options, default=str)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         found = json.loads(next(line for line in process.stdout if line.startswith(b"{")))
-        root.iam("CreateOpenIDConnectProvider", Url=found["issuer"], ClientIDList=["sos"])
+        provider = {"Url": found["issuer"], "ClientIDList": ["sos"], "MatchPolicyNames": True}
+        root.iam("CreateOpenIDConnectProvider", **provider)
         yield SimpleNamespace(console=f"http://127.0.0.1:{node.admin_port}", **found)
 
 

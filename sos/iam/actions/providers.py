@@ -55,7 +55,7 @@ def store_provider(scope: Scope, record: ProviderRecord) -> None:
 
 
 def new_provider(scope: Scope, url: str, *, matches_policy_names: bool = True) -> ProviderRecord:
-    """Return a provider whose defaults do not raise the cluster's feature level by themselves."""
+    """Return a provider, which by default matches policy names as MinIO's variables require."""
     return ProviderRecord(
         unique_id=scope.new_id("AOPA"),
         url=url,
@@ -74,7 +74,7 @@ def create_provider(
     thumbprint_list: _Thumbprints = (),
     tags: Tags = (),
     allow_http: bool = False,
-    match_policy_names: bool = True,
+    match_policy_names: bool = False,
 ) -> NewProvider:
     """Register an issuer, and the audiences that its tokens may have."""
     record = replace(

@@ -93,7 +93,12 @@ def test_command_prints_the_token_of_a_temporary_key(root, issuer, sos, connect,
     assert document["expires"] == key["Expiration"]
 
 
+def test_new_issuer_gives_a_group_only_its_mapped_policies(root, issuer):
+    assert "Only mapped groups" in refusal(*start(root, issuer, groups=["read-write"]))
+
+
 def test_key_needs_a_mapped_permission_and_valid_arguments(root, issuer, sos, name):
+    sos(f"issuer set {issuer.url} --match-policy-names")
     claimant = sign_in(root, issuer, groups=["read-write", "SOSOwnKeysAccess"])
     assert "add SOSOwnKeysAccess" in ask_for_key(claimant).json["error"]
     sos(f"policy create {name} -", stdin=policy(allow("iam:CreateAccessKey") | {"Effect": "Deny"}))
@@ -111,6 +116,7 @@ def test_key_needs_a_mapped_permission_and_valid_arguments(root, issuer, sos, na
 
 def test_messages_name_the_policy_of_a_groups_name_until_that_is_off(root, issuer, sos, name):
     url = issuer.url
+    sos(f"issuer set {url} --match-policy-names")
     sos(f"policy create {name} -", stdin=policy(allow("s3:*")))
     mapping = f"issuer map {url} --group {name} --policy read-only"
     unmapping = f"issuer unmap {url} --group {name}"
@@ -133,6 +139,7 @@ def test_bucket_lists_the_groups_that_have_access_by_name(root, issuer, sos, nam
         rows = sos(f"bucket show {BUCKET} --json")["access"]
         return {row["name"]: row["may"] for row in rows if row["kind"] == "sign-on group"}
 
+    sos(f"issuer set {issuer.url} --match-policy-names")
     sos(f"policy create {name} -", stdin=policy(allow("s3:PutObject")))
     assert groups().keys() >= {name, "read-write", "staff"}
     sos(f"issuer map {issuer.url} --group {name} --policy read-only")
@@ -142,7 +149,8 @@ def test_bucket_lists_the_groups_that_have_access_by_name(root, issuer, sos, nam
     assert groups()[name] == "list, read"
 
 
-def test_roles_can_be_the_keys_of_an_object(root, issuer):
+def test_roles_can_be_the_keys_of_an_object(root, issuer, sos):
+    sos(f"issuer set {issuer.url} --match-policy-names")
     person = sign_in(root, issuer, groups={"read-only": {"1": "acme.test"}, "staff": False})
     assert [person.s3(method, BUCKET, "a").status for method in ("GET", "PUT")] == [200, 403]
 
@@ -161,6 +169,7 @@ def test_scopes_follow_the_claim_and_a_new_secret_keeps_the_settings(root, issue
 
 
 def test_user_info_adds_names_for_ending_a_session_but_no_rights(root, issuer, sos, name, connect):
+    sos(f"issuer set {issuer.url} --match-policy-names")
     home = allow("s3:PutObject", f"arn:aws:s3:::{BUCKET}/${{jwt:preferred_username}}")
     sos(f"policy create {name} -", stdin=policy(home))
     sos(f"issuer map {issuer.url} --everyone --policy SOSOwnKeysAccess")
@@ -184,6 +193,7 @@ def test_bucket_lists_people_who_are_still_signed_in_after_an_unmapping(root, is
         rows = sos(f"bucket show {BUCKET} --json")["access"]
         return {row["name"]: row["may"] for row in rows if row["kind"] == "earlier sign-in"}
 
+    sos(f"issuer set {issuer.url} --match-policy-names")
     person = sign_in(root, issuer, groups=["staff"])
     sos(f"issuer map {issuer.url} --group guests --policy read-only")
     assert earlier() == {}

@@ -13,7 +13,8 @@ SOURCES = (f"127.0.1.{number}" for number in itertools.count(1))  # each has its
 
 
 def register(root, issuer):
-    root.iam("CreateOpenIDConnectProvider", Url=issuer.url, ClientIDList=["sos"])
+    provider = {"Url": issuer.url, "ClientIDList": ["sos"], "MatchPolicyNames": True}
+    root.iam("CreateOpenIDConnectProvider", **provider)
     client = {"ClientID": "console", "ClientSecret": "client secret"}
     root.iam("EnableSignIn", OpenIDConnectProviderArn=issuer.url, **client)
 

@@ -108,7 +108,9 @@ class World:
         return Request("PUT", bucket, selector="sos-leading-slash", body=_DROP_SLASH)
 
     def _identities(self):
-        yield Command("issuer create <issuer> --audience sos", is_required=True)
+        yield Command(
+            "issuer create <issuer> --audience sos --match-policy-names", is_required=True
+        )
         for account in (ROOT, TEAM):
             for name in self.managed:
                 line = f"policy create {name} - --account {account}"
