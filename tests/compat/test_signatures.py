@@ -187,6 +187,22 @@ def test_the_holder_of_a_v2_url_cannot_add_parameters(store, v2, added):
     assert store.read() == b"old"
 
 
+@pytest.mark.parametrize("operation", ["list_objects_v2", "list_object_versions"])
+def test_the_holder_of_a_v2_listing_cannot_ask_for_metadata(tmp_path, operation):
+    settings = S3Settings(minio_compat=True)
+    with serve(tmp_path, settings=settings) as endpoint, endpoint.client() as raw:
+        store = Store(endpoint, raw)
+        raw.request("PUT", store.path, headers={"x-amz-meta-note": "confidential"})
+        s3 = make_client(f"http://{raw.authority}")
+        url = s3.generate_presigned_url(operation, {"Bucket": store.bucket})
+        assert b"<Key>k</Key>" in store.send("GET", url).body
+
+        refused = store.send("GET", f"{url}&metadata=true")
+
+        assert b"confidential" not in refused.body
+        assert (refused.status, b"AWS4-HMAC-SHA256" in refused.body) == (403, True)
+
+
 def test_the_holder_of_a_v2_url_cannot_replace_an_empty_signed_value(store, v2):
     url = presign(v2, "put_object", store, Tagging="")
     replaced = url.replace("x-amz-tagging=", "x-amz-tagging=a%3Db")

@@ -110,6 +110,11 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
         raise AccessDenied(message="Tigris's headers need a signature with AWS4-HMAC-SHA256.")
     presigned = not headers.get("authorization")
     if presigned:
+        if not target.key and "metadata" in head.params:  # MinIO's listing with metadata and tags.
+            raise AccessDenied(
+                message="Signature Version 2 does not sign the parameter 'metadata'."
+                " Please use AWS4-HMAC-SHA256."
+            )
         headers = query_headers(head) | headers
         _refuse_unsigned_values(head, headers)
         access_key, signature, dates = _parse_query(head.params, now_ms)
