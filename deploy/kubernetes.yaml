@@ -88,6 +88,11 @@ spec:
             - {name: SOS_S3, value: "0.0.0.0:9000"}
             # The kubelet and Prometheus connect to the pod's address.
             - {name: SOS_ADMIN, value: "0.0.0.0:9400"}
+            # Status and metrics need a key or the token. The probes stay open.
+            - {name: SOS_ADMIN_AUTH, value: all}
+            - name: SOS_ADMIN_TOKEN
+              valueFrom:
+                secretKeyRef: {name: sos, key: admin-token, optional: true}
             - name: SOS_CLUSTER_KEY
               valueFrom:
                 secretKeyRef: {name: sos, key: cluster-key}

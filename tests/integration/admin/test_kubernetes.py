@@ -39,14 +39,16 @@ def environment(pod_name):
                 value = pod_name
             case {"valueFrom": {"secretKeyRef": {"name": "sos", "key": "cluster-key"}}}:
                 value = CLUSTER_KEY
+            case {"valueFrom": {"secretKeyRef": {"name": "sos", "optional": True}}}:
+                continue
             case _:
                 pytest.fail(f"cannot resolve {variable}")
         variables[variable["name"]] = value
     return variables
 
 
-def start_pod(cluster, node, pod_name):
-    """Run a pod as ``node``. Only the addresses and the volume's path are replaced."""
+def pod_variables(cluster, node, pod_name):
+    """The environment of a pod that runs as ``node``. Only the addresses are replaced."""
     variables = environment(pod_name)
     for name, peer in zip(POD_NAMES, cluster.nodes, strict=True):
         address = f"{name}.{STATEFUL_SET['serviceName']}:{PORTS['node']}"
@@ -56,12 +58,17 @@ def start_pod(cluster, node, pod_name):
     ports = {"SOS_LISTEN": node.node_port, "SOS_S3": node.s3_port, "SOS_ADMIN": node.admin_port}
     variables |= {name: f"{node.host}:{port}" for name, port in ports.items()}
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("SOS_")}
+    return inherited | variables
+
+
+def start_pod(cluster, node, pod_name):
+    variables = pod_variables(cluster, node, pod_name)
     arguments = [word.replace(MOUNT["mountPath"], str(node.data)) for word in CONTAINER["args"]]
     node.data.mkdir()
     with node.log_path.open("wb") as log:
         node.process = subprocess.Popen(
             [sys.executable, "-m", "sos", *arguments],
-            stdout=log, stderr=log, cwd=REPOSITORY, env=inherited | variables,
+            stdout=log, stderr=log, cwd=REPOSITORY, env=variables,
         )  # fmt: skip
 
 
@@ -138,6 +145,13 @@ def test_pods_are_live_without_a_quorum_and_ready_once_the_cluster_forms(tmp_pat
             deadline_s=60,
         )
         assert (first.data / "data" / "root-keys").exists()
+        assert [first.admin(path)[0] for path in ("/status", "/metrics", "/scrub")] == [401] * 3
+        status = subprocess.run(
+            [sys.executable, "-m", "sos", "status"],
+            capture_output=True, text=True, cwd=REPOSITORY, check=False,
+            env=pod_variables(cluster, first, POD_NAMES[0]),
+        )  # fmt: skip
+        assert POD_NAMES[2] in status.stdout, status.stderr
 
         assert [cluster.stop_node(node) for node in others] == [0] * len(others)
         cluster.wait(lambda: probe(first, "readiness") == 503, "the last pod is not ready")
