@@ -50,7 +50,7 @@ policies: []
 # - {accessKey: reader, secretKey: a-long-secret, policy: read-only}
 users: []
 # Users from chart 0.6.0, an import or a command lack the job's tag, and are never disabled.
-disableUnlistedUsers: false  # Disables the users that this chart created and no longer lists.
+disableUnlistedUsers: true  # Disables the users that this chart created and no longer lists.
 # Keeps the revisions of chart 0.6.0 in Helm's history, even if they have fewer storage nodes.
 keepUnguardedRevisions: false
 

@@ -152,13 +152,13 @@ def test_only_unlisted_users_that_the_chart_created_are_disabled(kubelet):
     operator("user", "create", "adopted")
     provision(kubelet, users=listing(*names))
     operator("user", "disable", "suspended")
-    provision(kubelet, users=[])
+    provision(kubelet, users=[], disableUnlistedUsers=False)
     assert working() == ["adopted", "dropped"]
 
-    provision(kubelet, users=[], buckets=[], policies=[], disableUnlistedUsers=True)
+    provision(kubelet, users=[], buckets=[], policies=[])
     assert working() == ["adopted"]
 
-    provision(kubelet, users=listing(*names) + VALUES["users"], disableUnlistedUsers=True)
+    provision(kubelet, users=listing(*names) + VALUES["users"])
     assert working() == ["adopted", "dropped"]
 
 
@@ -173,7 +173,8 @@ def test_conditions_in_the_form_of_minios_chart_all_apply(kubelet):
     user = {"accessKey": "lister", "secretKey": ODD_SECRET, "policy": "own"}
     provision(kubelet, policies=policies, users=[user])
     conditions.append({"Bool": "no JSON"})
-    assert "policy own: write the condition Bool" in provision(kubelet, 1, policies=policies).stderr
+    done = provision(kubelet, 1, policies=policies, users=[user])
+    assert "policy own: write the condition Bool" in done.stderr
 
     listing = client(kubelet, "lister", ODD_SECRET).list_objects_v2
     assert outcome(listing, Bucket="ledger", Prefix="own/") == "ok"

@@ -141,7 +141,8 @@ def test_failed_growth_from_the_released_chart_keeps_its_nodes(plane, released_c
     release.helm("rollback", error="no 1 version")
     release.upgrade(3)
     assert release.sizes() == [3, 3]
-    assert [one["data"] for one in release.resources("Secret")] == secrets
+    kept = [one["data"] for one in release.resources("Secret")]
+    assert [data for data in kept if "provision.py" not in data] == secrets
     release.helm("uninstall")
     assert release.sizes() == []
 

@@ -1,6 +1,6 @@
 """Applies the chart's buckets, policies, users and replica count. A second run changes nothing.
 
-Whatever the values do not mention is left as it is, except with disableUnlistedUsers. After a
+Whatever the values do not mention is left as it is, except the users that this job created. After a
 rollback, the users and the replica count stay, so no old password returns and no replica is lost.
 """
 
