@@ -6,6 +6,7 @@ forks and mirrors share these modules:
 
 - ``description`` reads the protection of a bucket into a ``BucketProtection``.
 - ``carrying`` translates a description for its destination, and ``merging`` adds Denies to it.
+  ``guards`` lets it withhold the statements that depend on the caller's name, id or tags.
 - ``comparison`` reports how the result differs from the original.
 - ``mirrors`` and ``mirror_source`` apply these steps to the target and the source of a mirror.
 - ``identity_rights``, ``session_rights`` and ``excess_rights`` compare the rights of users, roles

@@ -39,12 +39,12 @@ from sos.s3.access.policy.text import normalize_policy, serialize_policy, statem
 from sos.s3.errors import S3Error
 from sos.s3.protection.comparison import lacks_a_deny
 from sos.s3.protection.description import in_cluster
+from sos.s3.protection.guards import ANY_IDENTITY, with_guards, without_guards
 from sos.s3.protection.named_policy import (
     ANY_NAME,
     UNCONFIRMED,
     NamedPolicy,
     renamed,
-    with_name_condition,
     without_name_condition,
 )
 
@@ -180,15 +180,18 @@ class _Mapper:
         old = self._old
         if old.error:
             return closed_policy(bucket)
-        mapped = [rewritten(with_name_condition(row), self._map) for row in old.rows]
-        # The temporary name condition is removed, unless it has been confirmed. A note then records
-        # the cluster that the Allow came from, and a later translation finds that note through the
-        # condition.
-        is_name_condition_confirmed = _note_key("", ANY_NAME) in self._notes.originals
-        if not is_name_condition_confirmed:
+        mapped = [rewritten(row, self._map) for row in with_guards(old.rows)]
+        # An active guard is removed, unless it has been confirmed. A note then records the cluster
+        # that the statement came from, and a later translation finds that note through the guard.
+        if _note_key("", ANY_NAME) not in self._notes.originals:
             mapped = [without_name_condition(row) for row in mapped]
+        if _note_key("", ANY_IDENTITY) not in self._notes.originals:
+            mapped = without_guards(mapped)
         rows = [renamed(row, self._source.bucket, bucket) for row in mapped]
-        text = with_statements(split_bindings(stored)[1], rows)
+        text = split_bindings(stored)[1]
+        if len(rows) > len(old.rows):  # The policy may have had a single statement, not a list.
+            text = serialize_policy(json.loads(text) | {"Statement": rows})
+        text = with_statements(text, rows)
         notes = self._notes.as_bindings() if has_level else {}
         return stored_or_closed(text, notes | self._bindings, bucket)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -19,13 +18,15 @@ from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
-from sos.s3.protection.named_policy import (
-    ANY_NAME,
-    NAME_VARIABLE,
-    NamedPolicy,
-    renamed,
-    with_name_condition,
+from sos.s3.protection.guards import (
+    ANY_IDENTITY,
+    fallbacks_of,
+    is_fallback,
+    is_unguarded,
+    with_guard,
+    with_guards,
 )
+from sos.s3.protection.named_policy import ANY_NAME, NamedPolicy, renamed
 from sos.shared.differences import (
     Consequence,
     ProtectionDifference,
@@ -42,11 +43,10 @@ _VERSIONING_WORDS: Final = {
     Versioning.ENABLED: "enabled",
     Versioning.SUSPENDED: "suspended",
 }
-_CALLER_TAG: Final = re.compile(r"aws:principaltag/", re.IGNORECASE)
-_ID_VARIABLE: Final = re.compile(
-    r"\$\{\s*aws:(userid|principalarn|principalaccount)", re.IGNORECASE
-)
-_NEGATION: Final = re.compile(r"Not(Resource|Equals|Like)")
+_GUARD_NAMES: Final = {
+    ANY_NAME: "users by ${aws:username}",
+    ANY_IDENTITY: "users and roles by their tags or variables",
+}
 
 
 def compare(
@@ -109,7 +109,8 @@ def missing_statements(original: BucketProtection, copy: BucketProtection) -> li
     ids.
     """
     old, new = _sides(original, copy)
-    return [row for key, (_, row) in old.statements.items() if key not in new.statements]
+    missing = [row for key, (_, row) in old.statements.items() if key not in new.statements]
+    return missing + [other for row in missing for other in fallbacks_of(row, old.policy.rows)]
 
 
 def _sides(original: BucketProtection, copy: BucketProtection) -> tuple[_Side, _Side]:
@@ -146,7 +147,9 @@ class _Side:
         # Each statement's label and JSON, keyed by its normalized text.
         self.statements: dict[str, tuple[str, Row]] = {}
         for position, row in enumerate(self.policy.rows, 1):
-            moved = renamed(with_name_condition(row), own.bucket, bucket)
+            if is_fallback(row):
+                continue
+            moved = renamed(with_guard(row), own.bucket, bucket)
             named = rewritten(moved, lambda reference: [self._portable_name(reference)])
             label = f"statement {row.get('Sid') or position!r}"
             self.statements[json.dumps(_normalized(named | {"Sid": ""}))] = (label, row)
@@ -172,7 +175,7 @@ class _Side:
         subject = self.policy.subject(reference)
         number = self.policy.number(reference)
         if not number:
-            return "users by ${aws:username}" if subject == ANY_NAME else subject
+            return _GUARD_NAMES.get(subject, subject)
         resource = _resource_in(subject, number)
         if resource in _WHOLE_ACCOUNT:
             return self._account_label(number)
@@ -184,11 +187,11 @@ class _Side:
     def names(self, *, is_grant: bool) -> dict[str, bool]:
         """Map each name in the grants, or in the restrictions, to whether it can match a caller."""
         found: dict[str, bool] = {}
-        for row in self.policy.rows:
+        for row in with_guards(self.policy.rows):
             # A translation can put several values for one name into a list, such as the old and the
             # new id. The name is active if every list that has it has at least one active value.
             in_lists: dict[tuple[str, str], bool] = {}
-            for reference in references([with_name_condition(row)]):
+            for reference in references([row]):
                 if reference.is_grant is is_grant:
                     is_active = (reference.text, is_grant) not in self.protection.inactive
                     place = (self._portable_name(reference), reference.key)
@@ -348,22 +351,14 @@ def _unconfirmed_grants(old: _Side, new: _Side) -> Iterator[_Finding]:
 def _caller_dependent_statements(old: _Side, new: _Side) -> Iterator[_Finding]:
     """Report the statements that may select other callers in the copy's cluster.
 
-    Their policy variables and principal tags cannot be translated.
+    Releases before 0.10.0 have copied such statements without a guard.
     """
     if old.protection.root_id == new.protection.root_id:
         return
     for key, (label, row) in old.statements.items():
-        if key not in new.statements:
-            continue
-        if row["Effect"] == "Deny":
-            exempts_by_name = NAME_VARIABLE.search(key) and _NEGATION.search(key)
-            has_variable = bool(exempts_by_name or _ID_VARIABLE.search(key))
-        else:  # An Allow is safe once it has the name condition, which release 0.6.0 does not add.
-            has_variable = all(
-                with_name_condition(statement) != statement
-                for statement in (row, new.statements[key][1])
-            )
-        if has_variable or _CALLER_TAG.search(key):
+        if key in new.statements and all(
+            is_unguarded(side.statements[key][1], side.policy.rows) for side in (old, new)
+        ):
             cause = f"The {row['Effect']} in {label} depends on the caller's name, id or tags"
             yield _OPEN, f"{cause}, which are not translated. Check this cluster's users and roles."
 

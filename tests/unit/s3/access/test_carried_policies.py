@@ -13,6 +13,7 @@ from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import CreateAccount, PutBucketSetting
 from sos.catalog.schema.model import (
     CARRIED_POLICY_START,
+    NOBODY,
     BucketSetting,
     account_named,
     account_number,
@@ -24,10 +25,12 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.s3.access.policy.binding import bind_principals, shown_policy
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.policy.text import normalize_policy
+from sos.s3.access.principal import principal_of
 from sos.s3.errors import MalformedPolicy
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare, has_same_statements
 from sos.s3.protection.description import describe
+from sos.s3.protection.merging import with_denies
 from sos.tools.movers.importer.policy import readable_policy
 from tests.support.catalog.identities import Policies
 from tests.support.samples.catalog import Log, create_bucket, formation, run
@@ -100,7 +103,10 @@ class Site(Policies):
         assert isinstance(self.do(command), Done)
 
     def put(self, *statements):
-        data = normalize_policy(document(*statements), "bucket", minio_compat=False)
+        self.put_text(document(*statements))
+
+    def put_text(self, text):
+        data = normalize_policy(text, "bucket", minio_compat=False)
         policy, old = parse_bucket_policy(data, "bucket"), self.described().documents.get(POLICY)
         self.store_policy(self.call(bind_principals, data, policy, old))
 
@@ -304,18 +310,75 @@ def test_home_folder_needs_a_confirmation_except_at_home(a, b, confirms):
     assert a.explain(old, resource="bucket/ann/k").is_allowed
 
 
-@pytest.mark.parametrize(
-    "statement",
-    [
-        {"Effect": "Deny", "Action": READ[0], "NotResource": HOME},
-        deny(*READ, Condition={"StringNotEquals": {"aws:PrincipalTag/team": "x"}}),
-        deny(READ[0], S3 + "bucket/${aws:userid}/*"),
-        allow(READ[0], S3 + "bucket/${aws:PrincipalTag/team}/*"),
-    ],
-)
-def test_untranslated_variable_or_tag_is_reported_in_another_cluster(a, b, statement):
-    a.put(statement | {"Principal": "*"})
-    assert (b.take(a), a.take(a)) == (MORE_OPEN, [])
+TEAM = {"aws:PrincipalTag/team": "ann"}
+# With each statement, a user named ann or a caller with the tag can read bucket/ann/k.
+BY_CALLER = {
+    "exempt by name": {"Effect": "Deny", "Action": READ[0], "NotResource": HOME},
+    "exempt by tag": deny(*READ, Condition={"StringNotEquals": TEAM}),
+    "denied by tag": deny(*READ, Condition={"StringEquals": {"aws:PrincipalTag/team": "bob"}}),
+    "denied by id": deny(READ[0], S3 + "bucket/${aws:userid}/*"),
+    "allowed by tag": allow(*READ, Condition={"StringEquals": TEAM}),
+    "allowed by variable": allow(READ[0], S3 + "bucket/${aws:PrincipalTag/team}/*"),
+}
+
+
+@pytest.mark.parametrize("confirms", [True, False])
+@pytest.mark.parametrize("kind", [IdentityKind.USER, IdentityKind.ROLE])
+@pytest.mark.parametrize("case", BY_CALLER)
+def test_tag_or_variable_needs_a_confirmation_except_at_home(a, b, case, kind, confirms):
+    statement = BY_CALLER[case] | {"Principal": "*", "Sid": "ByCaller"}
+    fields = {"reads": statement["Effect"] == "Deny", "tags": (("team", "ann"),)}
+    old, new = (site.user("ann", kind, **fields) for site in (a, b))
+    a.put(statement)
+    is_allowed = a.explain(old, resource="bucket/ann/k").is_allowed
+    assert is_allowed or (case, kind) == ("exempt by name", IdentityKind.ROLE)
+
+    found = b.take(a)
+    assert not b.explain(new, resource="bucket/ann/k").is_allowed
+    assert found == STRICTER
+    assert "sos bucket allow-namesakes bucket" in messages(a.described(), b.described())
+    if confirms:
+        b.take(b, allows_namesakes=True)
+        assert differences(a.described(), b.described()) == []
+    b.put(*b.get())
+
+    assert b.explain(new, resource="bucket/ann/k").is_allowed is (confirms and is_allowed)
+    a.take(b)
+    assert a.get() == [statement]
+
+
+def test_unconfirmed_deny_by_tag_spares_other_objects_and_callers_without_tags(a, b):
+    by_tag = {"StringEquals": TEAM}
+    a.put(deny(READ[0], S3 + "bucket/ann/*", Principal="*", Condition=by_tag))
+    b.take(a)
+    assert b.reads(b.user("bob")) == [True]
+    policy = parse_bucket_policy(b.described().documents[POLICY], "bucket")
+    for account in (NOBODY, ""):
+        principal = principal_of(account, b.formation.owner_id)
+        request = principal.request("s3:getobject", "bucket/ann/k", {})
+        assert policy.deciding_statement(request) is None
+
+
+def test_deny_by_tag_outside_a_list_is_also_unconfirmed(a, b):
+    statement = BY_CALLER["exempt by tag"] | {"Principal": "*"}
+    a.put_text(json.dumps({"Version": "2012-10-17", "Statement": statement}).encode())
+    b.take(a)
+    assert b.reads(b.user("ann", tags=(("team", "ann"),))) == [False]
+
+
+def test_deny_by_tag_that_is_added_to_another_policy_stays_unconfirmed(a, b):
+    a.put(BY_CALLER["exempt by tag"] | {"Principal": "*"})
+    b.put(allow(*READ, Principal="*"))
+    carried = b.call(carry, a.described(), bucket="bucket", owner="")
+    b.store_policy(with_denies(b.described(), carried).documents[POLICY])
+    assert b.reads(b.user("ann", tags=(("team", "ann"),))) == [False]
+
+
+@pytest.mark.parametrize("case", BY_CALLER)
+def test_tag_or_variable_that_an_earlier_release_has_copied_is_reported(a, b, case):
+    for site in (a, b):
+        site.put(BY_CALLER[case] | {"Principal": "*"})
+    assert (differences(a.described(), b.described()), a.take(a)) == (MORE_OPEN, [])
 
 
 @pytest.mark.parametrize("form", ["id", "number"])
