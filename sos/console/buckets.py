@@ -68,7 +68,7 @@ _ALL_SETTINGS: Final[Mapping[str, tuple[str, ...]]] = {
 class _PublicAccess(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     bucket: Annotated[str, msgspec.Meta(min_length=1, max_length=_NAME_CHARS_MAX)]
     is_public: bool
-    prefix: Annotated[str, msgspec.Meta(min_length=1)] = ""
+    prefix: str = ""
 
 
 class BucketRoutes:

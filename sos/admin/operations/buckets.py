@@ -66,10 +66,7 @@ class Deletion(Struct, frozen=True, forbid_unknown_fields=True):
 
 class PublicPrefix(Struct, frozen=True, forbid_unknown_fields=True):
     name: _Name
-    prefix: Annotated[
-        str,
-        Meta(min_length=1, description="Only keys that start with this nonempty text."),
-    ] = ""
+    prefix: Annotated[str, Meta(description="Only keys that start with this text.")] = ""
 
 
 class NewQuota(Struct, frozen=True, forbid_unknown_fields=True):

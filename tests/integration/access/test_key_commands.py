@@ -229,7 +229,6 @@ def test_no_route_grants_several_prefixes_in_several_buckets(node):
         ("/keys", {"prefixes": [""]}),
         ("/keys", {"expires_s": ""}),
         ("/buckets", {"name": "slip", "account": ""}),
-        ("/buckets/public", {"name": "other", "prefix": ""}),
         ("/lifecycle/resume", {"bucket": ""}),
         ("/mirrors/remove", {"bucket": ""}),
         ("/iam", {"account": "", **iam_request("IssueAccessKey")}),

@@ -63,7 +63,7 @@ export function publicAccessCard({ may, describe }, bucket, onChange) {
         field("Prefix (optional)", prefix, "Leave this empty to publish the whole bucket."),
       ],
       submitLabel: "Make public",
-      submit: () => change(true, prefix.value || undefined),
+      submit: () => change(true, prefix.value),
     });
   }
 
