@@ -43,7 +43,6 @@ from sos.s3.access.policy.context import (
     with_entry,
     with_version,
 )
-from sos.s3.access.policy.kms_denies import DECRYPT
 from sos.s3.access.principal import Principal
 from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.routing import operations as ops
@@ -393,10 +392,10 @@ class RequestAuthorization:
         """Return the request's condition keys, for a ``Check``."""
         return self._ensure_evaluator().context_for(rules)
 
-    def check_decryption(self, key: str, record: ObjectRecord) -> None:
-        """Check that the caller may get the data key of ``record``. Raises: NotAllowed."""
+    def check_kms(self, action: str, key: str, record: ObjectRecord) -> None:
+        """Check an action of KMS, if ``record`` is an ``aws:kms`` object. Raises: NotAllowed."""
         if label := label_in(record.encryption):
-            self._ensure_evaluator().check_kms(KmsUse(DECRYPT, self.bucket, key, label))
+            self._ensure_evaluator().check_kms(KmsUse(action, self.bucket, key, label))
 
     def allows(self, action: str) -> bool:
         """Whether the rules of the last ``authorize`` also allow ``action`` on the bucket."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.schema.mirroring.mirror_leases import LEASES_MAX
 from sos.catalog.schema.results import Rejection
+from sos.s3.access.policy.kms_denies import DECRYPT
 from sos.s3.documents.bucket_snapshots import parse_diff_cursor
 from sos.s3.errors import InvalidArgument, MirrorSourceChanged, TooManySnapshots
 from sos.s3.exchange import Response
@@ -144,7 +145,7 @@ class MirrorHandlers:
             describe=partial(
                 describe_source, exchange.caller, self._kms_key, takes_labels=takes_labels
             ),
-            check_decryption=exchange.authorization.check_decryption,
+            check_decryption=partial(exchange.authorization.check_kms, DECRYPT),
             secret_key=exchange.caller.secret_key,
             keys=self._services.keys,
             clock=self._clock,
