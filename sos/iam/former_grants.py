@@ -14,7 +14,6 @@ from typing import Final
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.schema.security.identities import FormerGrant, ProviderRecord
 from sos.iam.scope import Scope
-from sos.s3.access.policy.model import Effect
 from sos.s3.access.sign_on_groups import policies_for
 from sos.s3.access.stored_principals import managed_policies
 
@@ -55,9 +54,8 @@ def _former_grants(scope: Scope, old: ProviderRecord, new: ProviderRecord) -> It
         before = policies_for(scope.draft, old, [group]).keys()
         after = policies_for(scope.draft, new, [group]).keys()
         gains_deny = any(
-            statement.effect is Effect.DENY
+            policy.kms_denies or policy.only_denials().statements
             for policy in managed_policies(scope.draft, after - before)
-            for statement in policy.statements
         )
         if before and (before - after or gains_deny):
             yield FormerGrant(old.unique_id, group, tuple(sorted(before)), scope.now_ms)

@@ -290,6 +290,7 @@ CASES = {
     ),
     "through S3": Case(on("StringEquals", "kms:ViaService", "s3.eu-west-1.amazonaws.com"), True),
     "not through S3": Case(on("StringNotLike", "kms:ViaService", "s3.*.amazonaws.com"), False),
+    "direct calls": Case(on("Null", "kms:ViaService", True), False),
     "not through a service": Case(on("Bool", "aws:ViaAWSService", "false"), False),
     "this object": Case(on("StringLike", OBJECT_ARN, "arn:aws:s3:::*/kms"), True),
     "other objects": Case(on("StringLike", OBJECT_ARN, "arn:aws:s3:::*/hr/*"), False),

@@ -28,7 +28,7 @@ CALLER_ACCOUNT: Final = "kms:calleraccount"
 OBJECT_ARN: Final = "kms:encryptioncontext:aws:s3:arn"
 VIA_SERVICE: Final = "kms:viaservice"
 S3_SERVICE: Final = "s3.us-east-1.amazonaws.com"  # It stands for S3 in every region.
-_REGIONAL_S3: Final = re.compile(r"s3\.[a-z0-9*?-]+\.amazonaws\.com")
+_REGIONAL_S3: Final = re.compile(r"s3\.[^.]+\.amazonaws\.com")
 
 
 def parse_kms_deny(
@@ -86,7 +86,9 @@ def _conditions(block: object, *, has_variables: bool) -> Iterator[Condition]:
         for key, values in _items(keys):
             listed = values_of({key: values}, key)
             if key.lower() == VIA_SERVICE:
-                listed = [_REGIONAL_S3.sub(S3_SERVICE, str(value)) for value in listed]
+                listed = [
+                    S3_SERVICE if _REGIONAL_S3.fullmatch(str(value)) else value for value in listed
+                ]
             with suppress(MalformedPolicy):
                 single = {operator: {key: listed}}
                 yield from parse_conditions(single, _key_type, has_variables=has_variables)

@@ -143,7 +143,7 @@ def parse_policy(
     if not isinstance(document.get("Id", ""), str):
         raise MalformedPolicy(message="Policy has an invalid Id")
     statements = document.get("Statement")
-    rows = statements if isinstance(statements, list) else [statements]
+    rows: list[Any] = statements if isinstance(statements, list) else [statements]
     if not rows:
         raise MalformedPolicy(message="Could not parse the policy: Statement is empty!")
     is_basic = kind is PolicyKind.BUCKET and bindings is None
