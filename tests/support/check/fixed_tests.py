@@ -368,6 +368,7 @@ _RELEASES_FULL: Final = """
     integration/releases/test_upgrade_from_0_6_0.py
     integration/releases/test_upgrade_from_0_7_0.py
     integration/releases/test_upgrade_from_0_8_0.py
+    integration/releases/test_upgrade_from_0_9_0.py
 """
 # Every route of both ports and of the console enforces its permission.
 _PERMISSIONS: Final = """
