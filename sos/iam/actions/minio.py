@@ -25,6 +25,7 @@ from sos.iam.actions import attachments, groups, identities, keys, policies
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, NoSuchEntity
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
+from sos.s3.access.group_lockout import with_lockout
 from sos.s3.access.policy.parser import load_policy_json
 from sos.s3.access.policy.text import in_minio_dialect
 from sos.shared.iam_shapes import Name, PolicyName, Text
@@ -127,6 +128,8 @@ def put_group(
 ) -> None:
     """Create or update a group, add members and attach policies."""
     attach(scope, _put_identity(scope, GROUP, name, enabled), policies)
+    if enabled is False:
+        scope.draft.put(with_lockout(scope.identity(GROUP, name)))
     for member in members:
         groups.add_member(scope, name=name, user_name=_user(scope, member).name)
 

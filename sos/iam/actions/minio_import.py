@@ -16,6 +16,7 @@ from sos.iam.actions import groups, identities, keys, minio
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
+from sos.s3.access.group_lockout import without_lockout
 from sos.s3.access.policy.text import in_minio_dialect, is_same_policy
 from sos.shared.iam_shapes import Name, PolicyName, Shape, Text
 
@@ -52,7 +53,8 @@ def import_group(
     """Create an empty group from MinIO, unless one with the same rights exists."""
     if old := minio.find_identity(scope, GROUP, name):
         return _require_equal(
-            status=old.enabled == enabled, policies=_has_exactly_policies(scope, old, policies)
+            status=old.enabled == enabled,
+            policies=_has_exactly_policies(scope, without_lockout(old), policies),
         )
     scope = _rehearsal(scope, policies) if dry_run else scope
     minio.put_group(scope, name=name, enabled=enabled, policies=policies)

@@ -64,18 +64,16 @@ def list_users(scope: Scope) -> object:
 
 @route("PUT set-user-status")
 def set_user_status(scope: Scope, *, access_key: str, status: _Status) -> None:
-    _set_status(scope, USER, access_key, status == "enabled")
+    scope = require(scope, "EnableUser" if status == "enabled" else "DisableUser")
+    name = identity(scope, USER, access_key).name
+    identities.set_status(scope, USER, name=name, enabled=status == "enabled")
 
 
 @route("PUT set-group-status")
 def set_group_status(scope: Scope, *, group: str, status: _Status) -> None:
-    _set_status(scope, GROUP, group, status == "enabled")
-
-
-def _set_status(scope: Scope, kind: IdentityKind, name: str, enabled: bool) -> None:
-    """Require the matching permission, such as ``admin:DisableGroup``, and set the status."""
-    scope = require(scope, ("Enable" if enabled else "Disable") + kind.name.title())
-    identities.set_status(scope, kind, name=identity(scope, kind, name).name, enabled=enabled)
+    """A disabled group locks its members out, whatever else allows their requests."""
+    scope = require(scope, "EnableGroup" if status == "enabled" else "DisableGroup")
+    minio.put_group(scope, name=identity(scope, GROUP, group).name, enabled=status == "enabled")
 
 
 @route("DELETE remove-user", "DeleteUser")

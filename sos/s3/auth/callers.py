@@ -20,6 +20,7 @@ from sos.catalog.schema.security.master_keys import plain_secret, with_plain_sec
 from sos.catalog.schema.security.signers import NO_KEY, identity_id, revised_id
 from sos.config.master_key import MasterKeys
 from sos.s3.access import stored_principals as principals
+from sos.s3.access.group_lockout import is_locked_out
 from sos.s3.access.policy.context import context_of_session
 from sos.s3.access.principal import principal_of
 from sos.s3.auth.caller import Caller, unlimited_key
@@ -151,6 +152,9 @@ class Callers:
             raise _ended("an administrator ended the sessions of its owner")
         principal = self._account(view, claims.account)
         if role is not None:
+            # A role's session has none of the user's policies, and so lacks the group's Deny.
+            if user is not None and is_locked_out(reader, user):
+                raise _ended("a group of its user is disabled")
             principal = principals.as_role(principal, reader, role, claims.name)
         elif claims.kind is SessionKind.SIGN_IN:
             principal = principals.as_signed_in(principal, reader, claims)
