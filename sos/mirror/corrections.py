@@ -29,7 +29,7 @@ from sos.s3.access.sign_on_groups import policy_names
 from sos.service.mirror.messages import Layers
 from sos.shared.iam_results import ALL_BUCKETS, BucketGrant
 
-_PREFIXES_MAX: Final = 8
+_PREFIXES_MAX: Final = 20
 _LEVELS: Final[tuple[Access, ...]] = ("write", "deploy", "read")
 
 
@@ -37,6 +37,7 @@ class Correction(NamedTuple):
     commands: list[str]
     result: IdentityRecord  # The record after the commands.
     is_local: bool  # Whether the rights in other buckets stay as they are.
+    lost: str  # Verbs for what both sites allow, but no grant can give back.
 
 
 def command(words: Iterable[str], *names: str) -> str:
@@ -79,10 +80,12 @@ class _Narrowing:
             self._narrow_grants(set(grants))
         if not self._commands:
             return None
-        remaining_excess = self._comparison.only_here(self._layers(self._result), self._there)
-        if remaining_excess:
+        result = self._layers(self._result)
+        if self._comparison.only_here(result, self._there):
             return None
-        return Correction(self._commands, self._result, self._is_local)
+        # A request must pass every layer, so the joined layers allow what both sites allow.
+        lost = self._comparison.only_there(result, self._here + self._there)
+        return Correction(self._commands, self._result, self._is_local, lost)
 
     def _remove_policies(self, *, keeps_grants: bool) -> None:
         record = self._record
@@ -114,13 +117,19 @@ class _Narrowing:
         self._kept = set(grants)
         for name in (bucket, ALL_BUCKETS):
             named = {grant for grant in grants if grant.bucket == name}
-            if named and self._exceeds(
-                self._with_grants(self._without_policies, named), self._there
-            ):
-                grants -= named
-                self._kept -= named
-                self._is_local &= name == bucket
-                self._add_command([kind, "remove-access", "--bucket", name], self._record.name)
+            if not (removed := set(filter(self._is_excessive, named))):
+                continue
+            prefixes = sorted({grant.prefix for grant in removed})
+            flags = ["--bucket", name]
+            if removed == named or "" in prefixes:  # No flag selects only the whole bucket's grant.
+                removed = named
+            else:
+                removed = {grant for grant in named if grant.prefix in prefixes}
+                flags += [f"--prefix={prefix}" for prefix in prefixes]
+            grants -= removed
+            self._kept -= removed
+            self._is_local &= name == bucket
+            self._add_command([kind, "remove-access", *flags], self._record.name)
         self._result = self._with_grants(self._result, grants)
         for grant in self._candidates():
             alone = self._with_grants(self._without_policies, {grant})
@@ -135,9 +144,13 @@ class _Narrowing:
                 flags += [f"--prefix={grant.prefix}"] if grant.prefix else []
                 self._add_command([kind, "add-access", *flags], self._record.name)
 
+    def _is_excessive(self, grant: BucketGrant) -> bool:
+        return self._exceeds(self._with_grants(self._without_policies, {grant}), self._there)
+
     def _candidates(self) -> Iterator[BucketGrant]:
-        """Yield grants on the bucket and on the prefixes of the source's rules, widest first."""
-        rules = (rule for layer in self._there[:1] for rule in layer if not rule.is_deny)
+        """Yield grants on the bucket and on the prefixes of both sites' rules, widest first."""
+        layers = (*self._there[:1], *self._here)
+        rules = (rule for layer in layers for rule in layer if not rule.is_deny)
         starts = {key[:-1] for rule in rules for key in rule.keys if key.endswith("*")}
         prefixes = {text for text in starts if text.isprintable() and not WILDCARD.search(text)}
         for prefix in sorted({"", *prefixes})[: _PREFIXES_MAX + 1]:

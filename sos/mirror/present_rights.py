@@ -31,7 +31,7 @@ from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import Round
 from sos.shared.differences import (
     OUTDATED_RIGHTS,
-    RIGHTS_NOTE,
+    UNCOMPARED_RIGHTS,
     AspectDifference,
     Consequence,
 )
@@ -186,7 +186,7 @@ def age_difference(
         text += f" Its present rights could not be fetched: {failure.cause}."
     text += f" {gap}" if gap else ""
     text += " Later revocations are unknown, so what they removed may still work here."
-    return OUTDATED_RIGHTS if failure and gap else RIGHTS_NOTE, Consequence.OTHER, text
+    return OUTDATED_RIGHTS if failure and gap else UNCOMPARED_RIGHTS, Consequence.OTHER, text
 
 
 def _reason_for_gap(mirror: MirrorRecord, failure: FetchFailure | None, now_ms: int) -> str:

@@ -24,8 +24,9 @@ from sos.mirror.sign_ons import sign_on_differences
 from sos.s3.access.acl import AUTHENTICATED_USERS, grants_of
 from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, all_holders, holders_of
 from sos.s3.access.policy.model import Effect
-from sos.s3.access.principal import principal_of
+from sos.s3.access.policy.references import number_in, references
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
+from sos.s3.protection.named_policy import NamedPolicy
 from sos.service.mirror.messages import Layers
 from sos.shared.differences import AspectDifference
 
@@ -86,19 +87,17 @@ def rights_differences(
 
 
 def _other_accounts(comparison: RuleComparison, result: BucketProtection) -> Iterator[str]:
-    """Yield the accounts other than the owner that the bucket's policy or ACL names or admits.
-
-    A description always lists the root account, so that account needs a separate check.
-    """
-    root = principal_of(AccountId(""), result.root_id)
-    named = comparison.policy.principals if comparison.policy else frozenset()
+    """Yield the accounts other than the owner that the bucket's policy or ACL admits."""
+    policy = NamedPolicy(result)
     acl = result.documents.get(BucketSetting.ACL, b"").decode()
     grantees = {grant.grantee for grant in grants_of(acl)}
-    names_root = not root.names.isdisjoint(grantees.union(named)) or any(
-        f"::{root.number}:" in arn for _, arn in result.identities
+    numbers = set(map(number_in, grantees)).union(
+        policy.number(reference)
+        for reference in references(policy.rows)
+        if reference.is_grant and not reference.is_in_deny
     )
     for account, name in result.accounts:
-        if account != result.owner_id and (account != result.root_id or names_root):
+        if account != result.owner_id and number_in(account) in numbers:
             yield name
     for account in sorted(_accounts_admitted_by_wildcard(comparison)):
         record = comparison.rows.account(account_number(account)) if account else None
@@ -215,6 +214,9 @@ class _Namesakes:
             if correction := narrowing(comparison, holder.identity, there):
                 self._corrected[holder.identity.unique_id] = correction.result
                 steps = " ".join(f"Run `{step}`." for step in correction.commands)
+                if correction.lost:
+                    steps += f" That also takes away its right to {correction.lost} where both"
+                    steps += " sites allow it, so grant that again."
                 return steps if correction.is_local else f"{steps} That can affect other buckets."
         advice = f"Run `{self._revocation_command(holder)}`"
         if not _is_root(holder):

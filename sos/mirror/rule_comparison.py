@@ -24,11 +24,13 @@ from sos.s3.access.rules_cache import rules_in
 from sos.s3.protection.excess_rights import excess_actions
 from sos.s3.protection.identity_rights import (
     COMPARED_ACTIONS,
+    LIST_UPLOADS,
     NEWER_ACTIONS,
     PREFIX_HISTORY,
     RuleReader,
     make_rule,
     slashless_layers,
+    uploads_by_prefix,
 )
 from sos.s3.protection.mirrors import (
     MirrorProtection,
@@ -38,7 +40,7 @@ from sos.s3.protection.mirrors import (
 )
 from sos.s3.routing.operations import MIRROR_BUCKET, READ_SNAPSHOT
 from sos.service.mirror.messages import Layers, Rule, SourceRights
-from sos.shared.differences import RIGHTS_NOTE, AspectDifference, Consequence
+from sos.shared.differences import UNCOMPARED_RIGHTS, AspectDifference, Consequence
 
 NO_SESSIONS: Final = (
     "A site ran a release before 0.9.0, or the mirror's key may not list the source's issuers"
@@ -73,6 +75,9 @@ class RuleComparison:
         unsent = (action for action in NEWER_ACTIONS if action not in rights.actions)
         self._actions = (*rights.actions, *unsent)
         self._sent = (1 << len(rights.actions)) - 1
+        self._listing_uploads = sum(
+            1 << bit for bit, action in enumerate(self._actions) if action == LIST_UPLOADS
+        )
         self.sessions = session_rights_of(state)
         self.originals = {holder.digest: holder for holder in rights.holders}
         # The digests of the holders that the source lists as revoked, or has listed in an earlier
@@ -114,14 +119,13 @@ class RuleComparison:
 
     def only_here(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``here`` allows, or ""."""
-        mask = excess_actions(
-            self._comparable(here), there, has_slash_keys=not self._drops_slash_here
-        )
+        here, there = uploads_by_prefix(self._comparable(here), there, self._listing_uploads)
+        mask = excess_actions(here, there, has_slash_keys=not self._drops_slash_here)
         return self._verbs(mask and mask & self._sent)
 
     def only_there(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``there`` allows, or ""."""
-        here = self._comparable(here)
+        here, there = uploads_by_prefix(self._comparable(here), there, self._listing_uploads)
         return self._verbs(excess_actions(there, here, has_slash_keys=not self.drops_slash_there))
 
     def abilities(self, here: Layers) -> str:
@@ -228,4 +232,4 @@ def stricter(message: str) -> AspectDifference:
 
 
 def uncompared(message: str) -> AspectDifference:
-    return RIGHTS_NOTE, Consequence.OTHER, message
+    return UNCOMPARED_RIGHTS, Consequence.OTHER, message

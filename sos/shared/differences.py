@@ -18,10 +18,10 @@ class Consequence(Enum):
     OTHER = "other"
 
 
-# The aspect of notes on the users and keys that cannot be compared with a mirror's source.
-RIGHTS_NOTE: Final = "uncompared_rights"
+# The aspect of the rights that cannot be compared with those at a mirror's source.
+UNCOMPARED_RIGHTS: Final = "uncompared_rights"
 # The aspect of a difference which says that the compared rights are old, so that the source may
-# have changed them since. This difference fails `--strict`.
+# have changed them since.
 OUTDATED_RIGHTS: Final = "outdated_rights"
 AspectDifference = tuple[str, Consequence, str]  # The aspect, the consequence and the message.
 
@@ -49,7 +49,7 @@ class ProtectionDifference:
     @property
     def is_usual_for_mirror(self) -> bool:
         """Whether no mirror carries this, so that it does not fail a mirror's `--strict`."""
-        is_omitted = self.aspect in ("versions", "uploads", "history", "object_acls", RIGHTS_NOTE)
+        is_omitted = self.aspect in ("versions", "uploads", "history", "object_acls")
         return is_omitted and self.consequence is not Consequence.MORE_OPEN
 
     def as_json(self) -> dict[str, str]:

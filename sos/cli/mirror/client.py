@@ -32,7 +32,7 @@ from sos.cli.replies import ask, checked
 from sos.net.address import Address
 from sos.shared.differences import (
     OUTDATED_RIGHTS,
-    RIGHTS_NOTE,
+    UNCOMPARED_RIGHTS,
     Consequence,
     ProtectionDifference,
 )
@@ -149,7 +149,7 @@ def _with_age_note(row: MirrorRow) -> MirrorRow:
     age = approximate_duration(row["lag_s"]) + (", and the mirror is paused" if is_paused else "")
     note = ProtectionDifference(
         bucket=row["bucket"],
-        aspect=OUTDATED_RIGHTS if is_paused else RIGHTS_NOTE,
+        aspect=OUTDATED_RIGHTS if is_paused else UNCOMPARED_RIGHTS,
         consequence=Consequence.OTHER,
         message="This node runs a release before 0.9.0, which compares no sign-on groups and does "
         f"not fetch the source's rights. The age of its last complete round is {age}. Later "

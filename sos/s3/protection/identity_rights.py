@@ -11,6 +11,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS
@@ -42,6 +43,9 @@ def _actions_with(*scopes: KeyScope) -> frozenset[str]:
 
 _ON_OBJECTS: Final = _actions_with(KeyScope.OBJECT, KeyScope.EACH_KEY) | {BYPASS}
 _LISTINGS: Final = frozenset({LIST, "s3:listbucketversions"})
+# Its rules keep s3:prefix as an opaque condition, because a site of 0.9.0 compares them in that
+# form. ``uploads_by_prefix`` resolves the condition where the rules are compared.
+LIST_UPLOADS: Final = "s3:listbucketmultipartuploads"
 _ON_BUCKET: Final = _actions_with(KeyScope.BUCKET, KeyScope.LISTING) - _ON_OBJECTS - _LISTINGS
 # READ_SNAPSHOT for the keys of a rule. As an action of its own, it is ignored by a mirror of 0.8.0,
 # where no grant can have that right.
@@ -239,6 +243,33 @@ def slashless_layers(layers: Layers) -> Layers:
     return tuple(tuple(sorted(map(widened, layer))) for layer in layers)
 
 
+@lru_cache(maxsize=1024)
+def uploads_by_prefix(first: Layers, second: Layers, mask: int) -> tuple[Layers, Layers]:
+    """Give the rules for ``LIST_UPLOADS``, the bit in ``mask``, keys instead of a prefix condition.
+
+    A digest does not reveal its prefixes. But a grant on folders has the same patterns as the keys
+    of its other rules, so the digest can be recognized.
+    """
+    key_lists = {rule.keys for layer in (*first, *second) for rule in layer}
+    keys_by_digest = {_digest("StringLike", "s3:prefix", keys): keys for keys in key_lists}
+
+    def resolved(rule: Rule) -> Iterator[Rule]:
+        actions = int.from_bytes(rule.actions, "little")
+        digest = next(filter(keys_by_digest.__contains__, rule.conditions), None)
+        if digest is None or not actions & mask:
+            yield rule
+            return
+        others = tuple(condition for condition in rule.conditions if condition != digest)
+        yield rule._replace(actions=_packed(mask), keys=keys_by_digest[digest], conditions=others)
+        if actions != mask:
+            yield rule._replace(actions=_packed(actions & ~mask))
+
+    def in_layers(layers: Layers) -> Layers:
+        return tuple(tuple(chain.from_iterable(map(resolved, layer))) for layer in layers)
+
+    return in_layers(first), in_layers(second)
+
+
 @lru_cache(maxsize=4096)
 def _covered_mask(statement: Statement, actions: tuple[str, ...]) -> int:
     return sum(1 << bit for bit, action in enumerate(actions) if statement.covers(action))
@@ -270,8 +301,17 @@ def make_rule(
     conditions: Iterable[Condition] = (),
 ) -> Rule:
     """Return a rule in canonical form, with a digest in place of each condition."""
-    texts = (ascii((test.operator, test.key, sorted(test.values))) for test in conditions)
-    digests = (hashlib.blake2b(text.encode(), digest_size=8).digest() for text in texts)
+    digests = (_digest(test.operator, test.key, test.values) for test in conditions)
     patterns = (unescape_pattern(key).encode(errors="replace").decode() for key in keys)
-    actions = mask.to_bytes((mask.bit_length() + 7) // 8, "little")
-    return Rule(is_deny, actions, tuple(sorted(patterns)), is_inverted, tuple(sorted(digests)))
+    return Rule(
+        is_deny, _packed(mask), tuple(sorted(patterns)), is_inverted, tuple(sorted(digests))
+    )
+
+
+def _digest(operator: str, key: str, values: Iterable[str]) -> bytes:
+    text = ascii((operator, key, sorted(values)))
+    return hashlib.blake2b(text.encode(), digest_size=8).digest()
+
+
+def _packed(mask: int) -> bytes:
+    return mask.to_bytes((mask.bit_length() + 7) // 8, "little")

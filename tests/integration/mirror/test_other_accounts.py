@@ -47,7 +47,9 @@ def test_accounts_that_a_policy_admits_without_their_name_are_named_as_not_compa
         def note_for(*statements):
             put_policy(sites.source_s3, "data", *statements)
             rows(sites, "wait", "data")
-            return differences(sites, "promote", "data", "--dry-run", "--strict").get(NOTE, "")
+            done = sites.mirror("promote", "data", "--dry-run", "--strict", "--allow-namesakes")
+            assert done.exit_code == (1 if done.stderr.count("uncompared_rights") else 0)
+            return done.stderr.partition("uncompared_rights")[2]
 
         unsigned = {"StringEquals": {"aws:PrincipalType": "Anonymous"}}
         signed = {"StringNotEquals": {"aws:PrincipalType": "Anonymous"}}
@@ -56,6 +58,11 @@ def test_accounts_that_a_policy_admits_without_their_name_are_named_as_not_compa
             statement("Allow"), statement("Deny", Condition=unsigned)
         )
         assert note_for(statement("Allow")) == ""  # A key adds nothing to a public grant.
+        run_json(sites.source.nodes[0], "account", "create", "team")
+        accounts = run_json(sites.source.nodes[0], "account", "list")
+        [team] = (account["number"] for account in accounts if account["name"] == "team")
+        assert "not compared: team." in note_for(statement("Allow", team))
+        assert note_for(statement("Deny", team)) == ""  # A Deny gives no access to compare.
 
 
 def test_user_whom_only_the_acl_admits_is_named_after_a_revocation(tmp_path):
@@ -69,7 +76,7 @@ def test_user_whom_only_the_acl_admits_is_named_after_a_revocation(tmp_path):
         sites.add("data")
         rows(sites, "wait", "data")
         dry_run = ("promote", "data", "--dry-run", "--strict", "--allow-namesakes")
-        assert differences(sites, *dry_run).keys() == {NOTE}
+        assert differences(sites, *dry_run, exit_code=1).keys() == {NOTE}
         run_json(source, "user", "disable", "guest")
         found = differences(sites, *dry_run, exit_code=1)
         assert "The user guest can list here" in found["identities", "more_open"]

@@ -77,7 +77,7 @@ def test_pause_fails_strict_until_the_source_has_answered_again(sites):
     sites.link.heal()
     rows(sites, "wait", BUCKET)
     sites.link.cut()
-    assert differences(sites, *DRY_RUN).keys() == {NOTE}
+    assert differences(sites, *DRY_RUN, exit_code=1).keys() == {NOTE}
 
 
 def test_source_that_hangs_delays_a_promotion_only_briefly(sites, clock):
@@ -89,7 +89,7 @@ def test_source_that_hangs_delays_a_promotion_only_briefly(sites, clock):
         restart(sites.target)
         sites.link.heal()
         clock.write_text("3600")
-        (row,) = rows(sites, "promote", BUCKET, "--yes", "--strict", "--timeout", "1s")
+        (row,) = rows(sites, "promote", BUCKET, "--yes", "--strict", "--timeout", "1s", exit_code=1)
     (note,) = row["protection_differences"]
     assert (note["aspect"], note["consequence"]) == NOTE
     assert "did not answer" in note["message"]
@@ -105,7 +105,7 @@ def test_source_that_refused_the_mirror_for_long_fails_strict_also_once_it_is_lo
     (user,) = run_json(source, "user", "list")
     succeed(source, "user", "disable", user["UserName"])
     sites.target.wait(lambda: rows(sites, "list")[0]["error"], "the source refuses the key")
-    assert "does not accept the access key" in differences(sites, *DRY_RUN)[NOTE]
+    assert "does not accept the access key" in differences(sites, *DRY_RUN, exit_code=1)[NOTE]
 
     clock.write_text("600")
     assert "still answered" in differences(sites, *DRY_RUN, exit_code=1)[OUTDATED]

@@ -35,6 +35,7 @@ from tests.support.cluster.mirror_rights import (
 )
 from tests.support.cluster.operator import error_code, run, run_json, s3_client, succeed
 from tests.support.s3.bucket_settings import put_policy, statement
+from tests.support.s3.minio import outcome
 
 sites = mirror_rights.sites
 
@@ -122,11 +123,17 @@ def test_holders_that_can_give_themselves_access_are_compared(sites):
     assert error_code(attach, name="narrowed") == "AccessDenied"
 
 
-def test_users_of_this_site_alone_pass_strict_and_a_longer_life_does_not(sites):
+def test_users_of_this_site_alone_fail_strict_and_so_does_a_longer_life(sites):
     (source,), (target,) = sites.source.nodes, sites.target.nodes
     create_writer(target, "local")
     follow(sites, BUCKET)
-    assert differences(sites, "verify", BUCKET, "--strict").keys() == {NOTE}
+    for command in ("verify", "promote --dry-run"):
+        found = differences(sites, *command.split(), BUCKET, "--strict", exit_code=1)
+        assert found.keys() == {NOTE}
+    doctor = run(target, "doctor", "--strict", "--json")
+    assert (doctor.exit_code, named(doctor.stdout)) == (1, {"local", "KEYOFLOCAL"})
+    create_writer(source, "local")
+    assert differences(sites, "verify", BUCKET, "--strict") == {}
     sites.target.wait(lambda: run(target, "doctor", "--strict").exit_code == 0, "doctor passes")
     import_key(source, "EXPIRINGKEY", "key", "create", "--expires", "1d")
     import_key(target, "EXPIRINGKEY", "key", "create")
@@ -295,7 +302,54 @@ def test_user_beyond_the_end_of_a_long_list_is_not_called_absent_at_the_source(s
     for node in (source, target):
         create_writer(node, "writer")
     follow(sites, BUCKET)
-    found = differences(sites, "verify", BUCKET, "--strict")
+    found = differences(sites, "verify", BUCKET, "--strict", exit_code=1)
     assert "writer" in named(found[NOTE])
     assert "too long" in found[NOTE]
     assert "disable" not in found[NOTE]
+
+
+def test_corrections_leave_a_user_the_folders_that_both_sites_give(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    many = [f"f{number:02}/" for number in range(12)]
+    folders = {  # At the source, and at the mirror.
+        "everywhere": (["in/", "out/"], [""]),
+        "fewer": (["in/", "out/"], ["in/"]),
+        "deeper": (["in/", "out/"], ["in/2026/", "secret/"]),
+        "many": (many, [""]),
+        "equal": (["in/", "out/"], ["in/", "out/"]),
+    }
+    for name, sides in folders.items():
+        for node, prefixes in zip((source, target), sides, strict=True):
+            flags = [f"--prefix={prefix}" for prefix in prefixes if prefix]
+            succeed(node, "user", "create", name, "--no-key", *WRITE, *flags)
+            import_key(node, f"KEYOF{name.upper()}", "user", "key", "create", name)
+    for node, pattern in ((source, "*.gz"), (target, "*")):
+        create_with(node, "suffix", allow("s3:PutObject", f"arn:aws:s3:::{BUCKET}/{pattern}"))
+    follow(sites, BUCKET)
+    report = differences(sites, "promote", BUCKET, "--yes")[OPEN]
+    assert set(re.findall(r"The user (\S+)", report)) == {"everywhere", "deeper", "many", "suffix"}
+    assert report.count("That also takes away") == 1
+    assert "suffix own`. That also takes away its right to write" in report
+    for command in re.findall(r"Run `sos (.*?)`", report):
+        succeed(target, *shlex.split(command), *["--yes"] * ("delete" in command))
+
+    def writable(node, name):
+        s3 = s3_client(node, f"KEYOF{name.upper()}", SECRET)
+        places = ["", "in/", "in/2026/", "out/", "secret/", *many]
+        return {at for at in places if outcome(s3.put_object, Bucket=BUCKET, Key=f"{at}a") == "ok"}
+
+    for name in ("everywhere", "many", "equal"):
+        assert writable(target, name) == writable(source, name)
+    assert writable(target, "fewer") == {"in/", "in/2026/"}
+    assert writable(target, "deeper") == {"in/2026/"}
+
+
+def test_right_to_list_uploads_is_compared_by_folder(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+    for node, other in ((source, "out/*"), (target, "secret/*")):
+        for name, folders in (("wider", ["in/*", other]), ("equal", ["in/*"])):
+            condition = {"StringLike": {"s3:prefix": folders}}
+            action = "s3:ListBucketMultipartUploads"
+            create_with(node, name, allow(action, f"arn:aws:s3:::{BUCKET}", Condition=condition))
+    follow(sites, BUCKET)
+    assert named(differences(sites, "verify", BUCKET)[OPEN]) == {"wider", "KEYOFWIDER"}

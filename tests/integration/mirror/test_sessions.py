@@ -196,7 +196,7 @@ def test_keys_are_judged_alike_with_a_grant_and_with_a_role(sites, through_role)
             succeed(node, "user", "set-access", "bob", *READ)
     import_key(target, "ONLYHEREKEY", *create_key)
     follow(sites, BUCKET)
-    found = differences(sites, *DRY_RUN)
+    found = differences(sites, *DRY_RUN, exit_code=1)
     assert found.keys() == {NOTE}
     assert "key ONLYHEREKEY" in found[NOTE]
 
@@ -204,7 +204,7 @@ def test_keys_are_judged_alike_with_a_grant_and_with_a_role(sites, through_role)
     found = differences(sites, *DRY_RUN, exit_code=1)
     assert "key ONLYTHEREKEY" in found["identities", "stricter"]
     import_key(target, "ONLYTHEREKEY", *create_key)
-    assert differences(sites, *DRY_RUN).keys() == {NOTE}
+    assert differences(sites, *DRY_RUN, exit_code=1).keys() == {NOTE}
 
     import_key(source, "EXPIRINGKEY", *create_key, "--expires", "1d")
     import_key(target, "EXPIRINGKEY", *create_key)

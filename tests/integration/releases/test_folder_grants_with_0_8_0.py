@@ -62,7 +62,7 @@ def test_the_same_grant_at_both_sites_is_no_difference(tmp_path, older_site):
             run_json(node, "user", "set-access", *folder("in/"), "--access", "write")
         assert may_restore(source.nodes[0]) != may_restore(target.nodes[0])
         follow(sites, BUCKET)
-        assert differences(sites, *DRY_RUN).keys() <= {NOTE}
+        assert differences(sites, "promote", BUCKET, "--dry-run").keys() <= {NOTE}
 
 
 def test_failover_reports_a_grant_that_has_its_history_at_one_site_only(tmp_path):
@@ -79,7 +79,7 @@ def test_failover_reports_a_grant_that_has_its_history_at_one_site_only(tmp_path
             for prefix in ("a/", "b/"):
                 run_json(node, "user", "add-access", *folder(prefix), "--access", "write")
         follow(sites, BUCKET)
-        found = differences(sites, *DRY_RUN)
+        found = differences(sites, *DRY_RUN, exit_code=1)
         assert "read the history of a prefix there: user app." in found[NOTE]
 
         stop(source, old)

@@ -38,14 +38,17 @@ def test_failing_over_from_0_7_0_and_back_and_upgrading(tmp_path):
         for cluster in (source, target):
             create_writer(cluster.nodes[0], "app")
         follow(sites, BUCKET)
-        assert "cannot tell" in differences(sites, "promote", BUCKET, "--yes", "--strict")[NOTE]
+        assert (
+            "cannot tell"
+            in differences(sites, "promote", BUCKET, "--yes", "--strict", exit_code=1)[NOTE]
+        )
         switch_back(sites, BUCKET)  # The release reads this build's description.
         sites.add(BUCKET, "--adopt")
         rows(sites, "wait", BUCKET)
 
         succeed(node, "user", "key", "delete", "app", "KEYOFAPP", "--yes")
         put_policy(sites.source_s3, BUCKET, deny_agent("New"))
-        assert "cannot tell" in differences(sites, "verify", BUCKET, "--strict")[NOTE]
+        assert "cannot tell" in differences(sites, "verify", BUCKET, "--strict", exit_code=1)[NOTE]
 
         source.stop_node(node)
         node.program = REPOSITORY

@@ -55,7 +55,7 @@ def test_source_of_0_8_0_gives_its_present_keys_but_no_groups(tmp_path):
             succeed(node, "user", "create", "guest", "--no-key")
         put_restricted_public_policy(sites.source_s3)
         follow(sites, BUCKET)
-        found = differences(sites, *DRY_RUN)
+        found = differences(sites, *DRY_RUN, exit_code=1)
         assert found.keys() == {NOTE}
         assert "unknown who can sign in" in found[NOTE]
         assert "can also grant rights there: user ops, key KEYOFOPS." in found[NOTE]
@@ -125,7 +125,7 @@ def test_pause_below_level_21_fails_strict_until_the_source_has_answered_again(t
         for node in (*source.nodes, *target.nodes):
             create_with(node, "ops", allow("iam:*"))
         follow(sites, BUCKET)
-        assert "ops" not in str(differences(sites, *DRY_RUN))
+        assert "ops" not in str(differences(sites, "promote", BUCKET, "--dry-run"))
 
         run_program(target, REPOSITORY)
         rows(sites, "pause", BUCKET)
@@ -141,7 +141,7 @@ def test_pause_below_level_21_fails_strict_until_the_source_has_answered_again(t
         rows(sites, "wait", BUCKET)
         link.cut()
         for _ in range(3):  # Each raises the mirror's revision, as a pause does.
-            assert differences(sites, *DRY_RUN).keys() == {NOTE}
+            assert differences(sites, *DRY_RUN, exit_code=1).keys() == {NOTE}
 
 
 def test_mirror_of_0_8_0_gets_sse_s3_and_says_so_until_its_upgrade_brings_the_labels(tmp_path):

@@ -4,6 +4,7 @@ import json
 import re
 from dataclasses import replace
 
+from sos.shared.differences import ProtectionDifference
 from tests.support.rights.callers import ANONYMOUS, new_connections, old_sessions
 from tests.support.rights.changes import changes
 from tests.support.rights.probes import WRITES, observe, probes_of
@@ -12,6 +13,7 @@ from tests.support.rights.steps import ROOT, Command
 from tests.support.rights.verdict import Verdict
 
 _OTHER_ACCOUNTS = "other accounts are not compared: "
+_OF_OTHER_ACCOUNTS = re.compile("other accounts(, which)? are not compared")
 _BUCKET_ASPECTS = ("policy", "acl", "public_access_block", "ownership", "leading_slash")
 
 
@@ -54,24 +56,34 @@ def check_failover(source, target, world):
     opened = [item for item in differences if item["consequence"] == "more_open"]
     for caller, gained in gains.items():
         example = f"{caller} can {min(map(str, gained))} only after the promotion"
+        verdict.require(dry_run.exit_code == 1, f"--strict passes, but {example}")
         if caller.account not in ("", bucket.account) and _is_uncompared(differences, caller):
             verdict.note("another account can do more")
             continue
-        verdict.require(dry_run.exit_code == 1, f"--strict passes, but {example}")
         verdict.require(
             any(_names(item, caller) for item in opened), f"nothing says that {example}"
         )
         verdict.note(f"{_kind_of(caller)} can do more")
         verdict.note("a paused mirror is more open", is_paused)
     if not steps:
-        verdict.note("equal sites")
-        verdict.require(dry_run.exit_code == 0, "--strict fails, but the sites are equal")
+        _check_equal_sites(verdict, dry_run.exit_code, differences)
         for caller, allowed in before.items():
             lost = sorted(map(str, allowed - after[caller]))
             verdict.require(not lost or differences, f"nothing says that {caller} loses {lost}")
     verdict.note("the source drops leading slashes", source.drops_leading_slash(bucket))
     verdict.note("a bucket of another account", bucket.account != ROOT)
     return verdict
+
+
+def _check_equal_sites(verdict, exit_code, differences):
+    """Equal sites pass `--strict`, unless another account has access, which no site can compare."""
+    found = map(ProtectionDifference.from_json, differences)
+    failing = [item.message for item in found if not item.is_usual_for_mirror]
+    unexplained = [message for message in failing if not _OF_OTHER_ACCOUNTS.search(message)]
+    verdict.require(not unexplained, f"the sites are equal, but: {unexplained}")
+    verdict.require(exit_code == (1 if failing else 0), f"--strict exits with {exit_code}")
+    verdict.note("equal sites")
+    verdict.note("equal sites pass", not failing)
 
 
 def _follow(source, target, bucket):
@@ -116,7 +128,7 @@ def _names(difference, caller):
 def _is_uncompared(differences, caller):
     """Whether the report says that it cannot know the rights of the caller's account.
 
-    A source reveals only the identities of the bucket's owner. This note passes `--strict`.
+    A source reveals only the identities of the bucket's owner.
     """
     rests = (item["message"].partition(_OTHER_ACCOUNTS)[2] for item in differences)
     notes = (rest.partition(". ")[0] for rest in rests)
