@@ -14,6 +14,7 @@ from msgspec import structs
 
 from sos.admin.stores.rights import suspension
 from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.stored_policies import mentioning
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord, AccountId
 from sos.catalog.schema.security.identities import (
     IdentityKind,
@@ -21,16 +22,20 @@ from sos.catalog.schema.security.identities import (
     PolicyRecord,
     ProviderRecord,
 )
+from sos.catalog.schema.security.identity_tables import IDENTITIES
 from sos.catalog.store.views import View
 from sos.iam.access_levels import Access, Names, access_policy, grants_history_in_prefix
 from sos.iam.declaration import Step
 from sos.iam.directory import RecordChange
+from sos.s3.access.decisions import decide_trust
 from sos.s3.access.effects import Right, rights_in, rights_of_limits
 from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder
 from sos.s3.access.policy.model import Policy, PolicyKind
 from sos.s3.access.policy.parser import parse_policy
+from sos.s3.access.prediction import resolved_principal
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.stored_principals import managed_policies, policies_of
+from sos.s3.protection.session_rights import ASSUME_ROLE, trust_policy
 
 CHECKS_MAX: Final = 2000  # rights in one request
 _HOLDERS_MAX: Final = 20  # of one group or policy
@@ -49,6 +54,7 @@ class Subject:
     suspension: str = ""  # why the subject can do nothing at all
     groups: Mapping[str, str] = field(default_factory=dict)  # by the name of a policy that they add
     members: tuple[Subject, ...] = ()  # the first members of a group
+    is_user: bool = False  # Only a user can assume a role.
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,7 +246,34 @@ def _subject(view: View, record: IdentityRecord) -> Subject:
             for policy in managed_policies(reader, group.attached_policies)
         },
         members=tuple(_subject(view, member) for member in members),
+        is_user=record.kind is IdentityKind.USER,
     )
+
+
+def roles_with_trust(view: View) -> list[IdentityRecord]:
+    """Return the enabled roles of all accounts."""
+    records = mentioning(view, IDENTITIES, "Principal")
+    return [record for record in records if record.trust_policy and record.enabled]
+
+
+def assumed_role(
+    view: View, user: Subject, role: IdentityRecord, context: Mapping[str, str]
+) -> Iterator[Subject]:
+    """Yield the user's sessions of ``role``, if the user may assume it."""
+    session = _subject(view, role)
+    if _may_assume(user.principal, trust_policy(role), session.principal.arn, context):
+        is_own = role.account == user.principal.account
+        name = role.name if is_own else session.principal.arn
+        yield replace(session, label=f"{user.label}, by assuming the role {name},")
+
+
+def _may_assume(user: Principal, trust: Policy, role_arn: str, known: Mapping[str, str]) -> bool:
+    """Whether AssumeRole can succeed. Unknown facts, such as an external id, count for the user."""
+    context = {**known, **user.context}
+    # The trust policy is resolved like the user's own policies.
+    [trust] = resolved_principal(replace(user, narrowing=(trust,)), ASSUME_ROLE, context).narrowing
+    user = resolved_principal(user, ASSUME_ROLE, context)
+    return decide_trust(user, trust, ASSUME_ROLE, role_arn, context).is_allowed
 
 
 def _people(view: View, holder: SignOnHolder) -> Subject:

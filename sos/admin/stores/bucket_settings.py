@@ -33,6 +33,7 @@ from sos.s3.documents.cors import unpack_cors
 from sos.s3.documents.tagging import unpack_tags
 from sos.s3.protection.comparison import unconfirmed_names
 from sos.s3.protection.description import describe
+from sos.s3.protection.lapsed_denies import lapsed_denies
 from sos.s3.routing.declaration import KeyScope
 from sos.s3.routing.registry import DECLARATIONS
 from sos.s3.settings import S3Settings
@@ -110,6 +111,8 @@ def _policy(source: _Source) -> Iterator[str]:
             yield "RestrictPublicBuckets suspends its Allows outside the bucket's account"
         if names := unconfirmed_names(describe(source.view, source.bucket)):
             yield f"its grants to these names match nobody: {', '.join(names)}"
+        for deny in lapsed_denies(source.view, source.bucket):
+            yield f"it {deny.what}; {deny.do}"
 
 
 def _block(source: _Source) -> Iterator[str]:

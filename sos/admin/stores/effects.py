@@ -21,10 +21,13 @@ from sos.admin.stores.access_changes import (
     StatedGrant,
     Subject,
     access_changes,
+    assumed_role,
     limits_change,
     restated_grant,
+    roles_with_trust,
 )
 from sos.admin.stores.catalog import OperatorCatalog
+from sos.admin.stores.deny_notices import deny_notices
 from sos.admin.stores.keys import account_name
 from sos.admin.stores.rights import RulesIndexer
 from sos.base.errors import Unavailable
@@ -32,6 +35,7 @@ from sos.base.names.admin_actions import Admin
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.prefix_advice import prefix_advice
 from sos.base.timing.clock import Clock
+from sos.catalog.schema.security.identities import IdentityRecord
 from sos.catalog.schema.security.signers import NO_KEY
 from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
@@ -52,6 +56,7 @@ _PLACES_MAX: Final = 5  # in one notice
 _SUGGESTED_AMONG_MAX: Final = 1000  # buckets
 _NAMES_PER_CHECK: Final = 10  # Recording so many names of buckets counts as a check.
 _STEPS_PER_CHECK: Final = 50  # of grouping buckets
+_ROLES_PER_CHECK: Final = 10
 _HIDDEN_BUCKET: Final = "a certain bucket"
 
 # Yields the changes of one record, from a view that shows them.
@@ -91,7 +96,11 @@ class Effects:
             partial(access_changes, change=change, now_ms=now_ms) for change in changes
         ]
         queries += (partial(restated_grant, grant=grant) for grant in grants)
-        return await self._notices(queries, caller)
+        notices = await self._notices(queries, caller)
+        hides_buckets = _disclosure_to(caller) is not _Disclosure.ALL_BUCKETS
+        return notices + await deny_notices(
+            self._member.store, changes, hides_buckets=hides_buckets
+        )
 
     async def of_limits(self, access_key: str, caller: Caller) -> list[str]:
         query = partial(limits_change, access_key=access_key, now_ms=self._clock.wall_ms())
@@ -138,6 +147,8 @@ class _Review:
         self._indexer = indexer
         self._index: RulesIndex | None = None  # Only a removal from a pattern needs it.
         self._groups: dict[tuple[str, str], list[list[str]]] = {}  # By subject and pattern.
+        self._roles: list[IdentityRecord] | None = None  # Only a user's removal needs them.
+        self._assumed: dict[str, list[Subject]] = {}  # The sessions of roles, by the user's label.
         self._disclosure = disclosure
         self._context = context_of_time(now_ms)
         self._buckets: dict[str, tuple[BucketRules | None, str]] = {}
@@ -198,6 +209,26 @@ class _Review:
             for member in change.subject.members:
                 if await self._may_check():
                     await self._note_kept(change, member, right, of_group)
+        for user in (change.subject, *change.subject.members):
+            for role in await self._roles_of(user):
+                if await self._may_check():
+                    await self._note_kept(change, role, right, of_group)
+
+    async def _roles_of(self, subject: Subject) -> list[Subject]:
+        """Return the sessions of the roles, in any account, that a user may assume."""
+        if not subject.is_user or subject.suspension:
+            return []
+        if self._roles is None:
+            with self._store.view() as view:
+                self._roles = roles_with_trust(view)
+        if subject.label not in self._assumed:
+            found = self._assumed[subject.label] = []
+            for step, role in enumerate(self._roles, 1):
+                with self._store.view() as view:
+                    found += assumed_role(view, subject, role, self._context)
+                if step % _ROLES_PER_CHECK == 0 and not await self._may_check():
+                    break
+        return self._assumed[subject.label]
 
     async def _note_kept(
         self, change: AccessChange, subject: Subject, right: Right, reported: set[str]

@@ -26,6 +26,7 @@ from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import open_to_other_customers
 from sos.s3.protection.kms import listing_other_keys
+from sos.s3.protection.lapsed_denies import lapsed_denies
 from sos.s3.protection.mistyped_denies import mistyped_denies
 from sos.shared.mirrors import ALL_BUCKETS
 from sos.status.doctor.findings import Finding, Severity, strict_note
@@ -113,9 +114,12 @@ def _check_unmirrored_buckets(view: View) -> Iterator[Finding]:
         yield replace(note, fails_strict=not skipped.is_excluded)
 
 
-def _check_denies(policy: StoredPolicy, _: View) -> Iterator[Finding]:
+def _check_denies(policy: StoredPolicy, view: View) -> Iterator[Finding]:
     for what in mistyped_denies(policy):
         yield strict_note(Runbook.MISTYPED_DENY, what, "correct the policy, and store it again")
+    if policy.bucket and (bucket := view.bucket(policy.bucket)):
+        for deny in lapsed_denies(view, bucket):
+            yield strict_note(Runbook.MISTYPED_DENY, f"{policy.title} {deny.what}", deny.do)
 
 
 def _check_kms_key(policy: StoredPolicy, kms_key: KmsKey, _: View) -> Iterator[Finding]:

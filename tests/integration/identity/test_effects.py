@@ -197,6 +197,39 @@ def test_end_of_a_group_or_policy_names_who_keeps_the_access(sos, app, bucket, n
     assert can_read(app, bucket)
 
 
+@pytest.mark.parametrize("holder", ["user", "group"])
+def test_removal_names_the_role_that_the_user_can_assume(sos, connect, bucket, name, holder):
+    key = credentials(sos(f"user create {name} --json"))
+    sos(f"group create {name}")
+    sos(f"group add-user {name} {name}")
+    trust = {
+        "Effect": "Allow",
+        "Action": "sts:AssumeRole",
+        "Principal": {"AWS": sos(f"user show {name} --json")["User"]["Arn"]},
+        "Condition": {"StringEquals": {"sts:ExternalId": "known"}},
+    }
+    flags = f"--trust - --bucket {bucket} --access read --json"
+    arn = sos(f"role create {name} {flags}", stdin=policy(trust))["Role"]["Arn"]
+
+    def removal():
+        sos(f"{holder} add-access {name} --bucket {bucket} --access write")
+        return warnings(sos(f"{holder} remove-access {name} --bucket {bucket}"))
+
+    assert removal() == [
+        f"sos: warning: the user {name}, by assuming the role {name}, can still list, read in "
+        f"{bucket}, through inline policy bucket-access of role {name}"
+    ]
+    request = {"RoleArn": arn, "RoleSessionName": "test", "ExternalId": "known"}
+    sts = connect("sts", key)
+    assert can_read(connect("s3", sts.assume_role(**request)["Credentials"]), bucket)
+    sos(f"role disable {name}")
+    assert removal() == []
+    sos(f"role enable {name}")
+    sos(f"user set-policy {name} no-roles -", stdin=policy(deny("sts:AssumeRole", "*")))
+    assert removal() == []
+    assert error_code(sts.assume_role, **request) == "AccessDenied"
+
+
 def test_removal_names_the_acl_of_the_bucket(sos, s3, app, name):
     s3.create_bucket(Bucket=name, ObjectOwnership="ObjectWriter")
     s3.delete_public_access_block(Bucket=name)
