@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.model import STANDARD_CLASS
+from sos.catalog.schema.model import STANDARD_CLASS, KmsLabel
 from sos.catalog.schema.security.condition_keys import (
     KMS_KEY_ID,
     LOCK_KEY_PREFIX,
@@ -16,6 +16,7 @@ from sos.catalog.schema.security.condition_keys import (
     TAG_KEYS,
 )
 from sos.s3.access.policy.context import ENCRYPTION_CONTEXTS, context_of_encryption
+from sos.s3.protocol.encryption import BUCKET_KEY_HEADER
 from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER
 
 if TYPE_CHECKING:
@@ -30,8 +31,10 @@ OBJECT_KEYS: Final = (*_STORED_KEYS, REQUEST_TAG_PREFIX, TAG_KEYS, LOCK_KEY_PREF
 def context_of_stored(record: ObjectRecord) -> dict[str, str | None]:
     """Return the keys for the encryption and the storage class. None removes a request's key."""
     storage_class = record.headers.storage_class
+    label = None if record.encryption is None else record.encryption.kms_label
     return {
         **dict.fromkeys(_STORED_KEYS),
         **context_of_encryption(record.encryption),
+        f"s3:{BUCKET_KEY_HEADER}": "true" if label is KmsLabel.WITH_BUCKET_KEY else "false",
         _CLASS_KEY: None if storage_class == STANDARD_CLASS else storage_class,
     }

@@ -175,6 +175,24 @@ def test_writer_who_must_use_kms_learns_why_an_undo_is_too_late(past, site):
     assert transact(user, past.name, undo).code == "PreconditionFailed"
 
 
+@pytest.mark.parametrize("action", ["kms:Decrypt", "kms:GenerateDataKey"])
+def test_undo_and_rollback_obey_a_deny_on_the_kms_key(past, site, action):
+    snapshot_with(past, {"hr/kms": KMS, "hr/plain": None, "open/kms": KMS})
+    undo = undo_of_deletion(past, "hr/kms", KMS)
+    remove(past, "hr/plain", "open/kms")
+    configure(
+        past, DEFAULT.replace("AES256", "aws:kms") + "<BucketKeyEnabled>true</BucketKeyEnabled>"
+    )
+    by_name = {"StringLike": {"kms:EncryptionContext:aws:s3:arn": f"{past.arn}/hr/*"}}
+    user = site.user_with(snapshots.EVERYTHING, allow(action, Effect="Deny", Condition=by_name))
+    rollback = f"{ROLLBACK}&keep-encryption=true"
+    for response in (transact(user, past.name, undo), past.ask(rollback, user)):
+        assert action.lower() in element(response, "Message").lower()
+    for prefix in ("hr/plain", "open/"):
+        assert past.json(f"{rollback}&prefix={prefix}", client=user)["restored"] == 1
+    assert keys_of(past) == {"hr/plain", "kept", "open/kms"}
+
+
 # --- rollback -------------------------------------------------------------------------------------
 @pytest.mark.parametrize("form", REQUIRING_KMS)
 def test_rollback_restores_only_objects_that_the_policy_accepts(past, site, form):
