@@ -26,6 +26,7 @@ from sos.s3.access.actions import PUT, PUT_TAGGING, Permission
 from sos.s3.access.bucket_snapshots import context_of_restore, refuse
 from sos.s3.access.permissions import decide_s3
 from sos.s3.access.policy.context import context_of_lock, context_of_tags, with_kms_key
+from sos.s3.access.policy.kms_denies import KMS_ACTIONS
 from sos.s3.access.restored_objects import OBJECT_KEYS, context_of_stored
 from sos.s3.documents.transaction import quoted
 from sos.s3.errors import ServiceUnavailable
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
 
     from sos.base.names.kms_key import KmsKey
     from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import AccessKeyId, BucketRecord
+    from sos.catalog.schema.model import AccessKeyId, BucketRecord, ObjectLock, ObjectRecord
     from sos.catalog.schema.snapshots.bucket_tasks import BucketTask
     from sos.catalog.store.views import View
     from sos.s3.access.authorize import RequestAuthorization
@@ -164,24 +165,34 @@ class RollbackAuthorizer:
         record = view.object_at(bucket.bucket_id, key, task.number)
         if record is None:
             return
+        lock = restored_lock(view, task, bucket, Difference(key, None, record))
+        try:
+            self._check_object(key, record, lock, rights, task.started_ms)
+        except NotAllowed:
+            difference = Difference(key, view.visible_object(bucket, key), record)
+            if needs_write(view, task, bucket, difference):
+                raise
+            self._search.still_current.append(key)
+
+    def _check_object(
+        self, key: str, record: ObjectRecord, lock: ObjectLock | None, rights: _Rights, now_ms: int
+    ) -> None:
         found = {**rights.context, **context_of_stored(record), **context_of_tags(record.tags)}
-        if lock := restored_lock(view, task, bucket, Difference(key, None, record)):
-            found |= context_of_lock(lock, task.started_ms)
+        if lock:
+            found |= context_of_lock(lock, now_ms)
         present = {name: text for name, text in found.items() if text is not None}
         context = with_kms_key(present, self._kms_key)
         _, principal, rules, _ = rights
         for action in (PUT, PUT_TAGGING) if record.tags else (PUT,):
             decision = decide_s3(principal, rules, Permission(action, rules.name, key), context)
-            if decision.is_allowed:
-                continue
-            difference = Difference(key, view.visible_object(bucket, key), record)
-            if needs_write(view, task, bucket, difference):
+            if not decision.is_allowed:
                 needed = f"{action} for the snapshot's object {quoted(key)}"
                 refuse(principal, rules, needed, decision)
-            self._search.still_current.append(key)
-            return
+        for action in KMS_ACTIONS:
+            self._access.check_kms(action, key, record)
 
 
 def _depends_on_objects(principal: Principal, rules: BucketRules) -> bool:
     bucket_keys = () if rules.policy is None else rules.policy.condition_keys
-    return any(key.startswith(OBJECT_KEYS) for key in principal.condition_keys.union(bucket_keys))
+    keys = principal.condition_keys.union(bucket_keys)
+    return bool(principal.kms_denies) or any(key.startswith(OBJECT_KEYS) for key in keys)
