@@ -92,7 +92,9 @@ class FeatureGate:
         supported = self.supported_level()
         level = next((level for level in _ADOPTED_LEVELS if supported >= level), None)
         if level is not None and level <= applied:
-            self._is_new_cluster = self.awaits_reports()
+            # A master key starts a cluster at level 8, which an absent member seems to be at too.
+            nodes = [NodeId(row.node) for row in self._raft.members.members]
+            self._is_new_cluster = not self._peers.have_reported_levels(nodes)
             return None
         return level
 
