@@ -28,7 +28,7 @@ from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.errors import AccessDenied
 from sos.s3.protocol.encryption import AWS_KMS, BUCKET_KEY_HEADER
 from sos.s3.routing import operations as ops
-from sos.service.encryption.defaults import default_key, kept_key
+from sos.service.encryption.implied_keys import default_key, kept_key
 from sos.service.encryption.key_requests import ServerKey, kms_label_of
 
 if TYPE_CHECKING:

@@ -14,17 +14,15 @@ from typing import TYPE_CHECKING
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.encryption_default import (
-    bucket_encryption,
     has_cluster_default,
-    requires_encryption,
 )
 from sos.catalog.schema.security.encryption_default import DEFAULT_LEASE_S, DEFAULT_WAIT_S
 from sos.catalog.schema.tables import MASTER_KEYS
+from sos.service.encryption.implied_keys import default_key
 from sos.service.encryption.key_requests import SSE_S3, ServerKey, kms_label_of
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, Encryption
     from sos.catalog.store.views import View
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.key_requests import EncryptionRequest
@@ -101,27 +99,6 @@ class EncryptionDefaults:
     async def wait_for_gateways(self) -> None:
         """Wait until no gateway trusts a view from before a change that has just committed."""
         await asyncio.sleep(DEFAULT_WAIT_S)
-
-
-def default_key(view: View, bucket: BucketRecord) -> ServerKey | None:
-    """Return the encryption of a write that names none. The bucket's own default comes first."""
-    if not requires_encryption(view, bucket):
-        return None
-    options = bucket_encryption(view, bucket)
-    if options is None or not options.is_kms:
-        return SSE_S3
-    return ServerKey.kms(has_bucket_key=options.has_bucket_key)
-
-
-def kept_key(view: View, bucket: BucketRecord, source: Encryption | None) -> ServerKey | None:
-    """Return the encryption that a copy takes from its source, if the request names none.
-
-    The bucket's own default comes first. A customer's key is never reused, because the copy's
-    readers do not expect it. The master key takes its place, if the cluster has one.
-    """
-    if source is None or bucket_encryption(view, bucket) is not None:
-        return None
-    return ServerKey(source.kms_label) if view.get(MASTER_KEYS, None) else None
 
 
 def _default_by_name(session: CatalogSession, bucket: str, view: View) -> ServerKey | None:

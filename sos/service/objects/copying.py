@@ -33,7 +33,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import EncryptionMode
 from sos.catalog.schema.results import Rejection
 from sos.service.catalog_access import invocations
-from sos.service.encryption.defaults import kept_key
+from sos.service.encryption.implied_keys import kept_key
 from sos.service.encryption.key_requests import CustomerKeyError, ServerKey, kms_label_of
 from sos.service.objects.reader import SOURCE_REJECTIONS, find_record, marker_rejection
 from sos.service.objects.requests import FoundObject, ObjectRef
