@@ -10,7 +10,7 @@ import os
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -29,6 +29,15 @@ from sos.config.root_keys_file import RootPair
 from sos.config.secret_files import read_cluster_key, secret_variable
 from sos.config.secret_text import parse_root_secret, without_keys
 from sos.net.address import Address
+
+_IF_DELETED: Final = (
+    "If it was deleted, set SOS_ROOT_SECRET_KEY, or get a new pair from "
+    "`sos key rotate-root --data DIR`"
+)
+_IF_IN_MEMORY: Final = (
+    "A node with a master key keeps this file in memory: start the node, run the command in the "
+    "node's container if it has one, or set SOS_ROOT_SECRET_KEY"
+)
 
 
 def data_option[Function: Callable[..., Any]](function: Function) -> Function:
@@ -125,16 +134,16 @@ def _stored_secret(data: str) -> str:
     except OSError as error:
         if not isinstance(error, FileNotFoundError) or not os.path.isdir(data):
             fail(f"{path}: cannot be read: {error.strerror}")
-        # The operator of a cluster with a master key may have deleted the file.
+        # With a master key, the file is in the node's memory, or the operator has deleted it.
         if not (secret := environment_root_secret() or _minio_pair(data).secret_key):
-            fail(
-                f"{path}: cannot be read: {error.strerror}. If it was deleted, set "
-                "SOS_ROOT_SECRET_KEY, or get a new pair from `sos key rotate-root --data DIR`"
-            )
+            advice = _IF_IN_MEMORY if os.path.islink(path) else _IF_DELETED
+            fail(f"{path}: cannot be read: {error.strerror}. {advice}")
     except ValueError as error:
         fail(f"{path} names no SOS_ROOT_SECRET_KEY: {error}")
+    if not secret and not os.path.getsize(path):  # The node could not put the file into memory.
+        secret = environment_root_secret()
     if not secret:
-        fail(f"{path} names no SOS_ROOT_SECRET_KEY: give --data of another node")
+        fail(f"{path} names no SOS_ROOT_SECRET_KEY: set it, or give --data of another node")
     return secret
 
 

@@ -1,7 +1,8 @@
 """Keeps a node's ``root-keys`` file equal to the root key in its catalog.
 
-On a node with a master key, the file is the only unencrypted copy of the root secret. It is written
-once in a new data directory, and stays deleted if the operator deletes it.
+On a node with a master key, the data disk must not hold the root secret in clear. ``root-keys`` is
+then a link to a file in memory, which exists while the node runs. The link is created once in a new
+data directory, and stays deleted if the operator deletes it.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
 from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored
+from sos.host.filesystem.memory_file import MemoryFile
 from sos.host.storage.disk import write_all
 from sos.host.storage.io_errors import raising_disk_full
 
@@ -51,7 +53,7 @@ class RootKeySync:
         self._given_key = "" if config.provisioning else config.secrets.root_access_key
         self._written: RootPair | None = None
         self._is_file_ahead = False
-        self._has_master_key = bool(config.secrets.master_key)
+        self._memory = MemoryFile(self._directory) if config.secrets.master_key else None
         self._refreshing = asyncio.Lock()
         self._seldom = RateLimitedLog(clock)
         self._task: asyncio.Task[None] | None = None
@@ -68,6 +70,8 @@ class RootKeySync:
     def stop(self) -> None:
         if self._task is not None:
             self._task.cancel()
+        if self._memory is not None:
+            self._memory.remove()
 
     def current(self) -> AccessKeyRecord:
         """The root key in this node's catalog, which may be stale. Raises: Unavailable."""
@@ -79,7 +83,7 @@ class RootKeySync:
 
     def _is_file_wanted(self) -> bool:
         is_new = os.path.lexists(self._pending_path)
-        return is_new or not self._has_master_key or os.path.lexists(self.path)
+        return is_new or self._memory is None or os.path.lexists(self.path)
 
     def is_valid(self, access_key: str) -> bool:
         """Whether this node's catalog has ``access_key`` as its root key, and not revoked.
@@ -108,7 +112,8 @@ class RootKeySync:
         try:
             root = self.current()
             self._warn_of_former_pair(root)
-            is_stale = not self._is_file_ahead and self._written != _pair_of(root)
+            is_lost = self._memory is not None and self._memory.is_lost()
+            is_stale = not self._is_file_ahead and (is_lost or self._written != _pair_of(root))
             if is_stale and self._is_file_wanted():
                 await await_uncancelled(asyncio.to_thread(self._write, _pair_of(root)))
                 log.info("core.root_keys.rewritten", path=self.path, access_key=root.access_key)
@@ -149,6 +154,30 @@ class RootKeySync:
 
     def _write(self, pair: RootPair) -> None:
         """Replace the file atomically. Only its owner may read it. Raises: OSError."""
+        content = root_keys_file.render_file(pair)
+        if self._memory is None:
+            self._write_to_disk(content)
+        else:
+            try:
+                self._link_to(self._memory.write(content))
+            except OSError as error:
+                why = f"{error}: commands need {root_keys_file.SECRET_VARIABLE}"
+                self._seldom.warning("core.root_keys.stale", "", path=self.path, why=why)
+                self._write_to_disk(b"")  # An earlier release may have left the secret there.
+            finally:
+                self._memory.remove_former()
+        self._written = pair
+
+    def _link_to(self, target: str) -> None:
+        temporary = anchored(f"{self.path}.tmp")
+        with suppress(FileNotFoundError):
+            os.unlink(temporary)
+        os.symlink(target, temporary)
+        files.replace(temporary, anchored(self.path))
+        with suppress(FileNotFoundError):
+            os.unlink(anchored(self._pending_path))
+
+    def _write_to_disk(self, content: bytes) -> None:
         # The marker serves as the first temporary file, so one rename also removes it.
         is_first = os.path.lexists(self._pending_path)
         temporary = self._pending_path if is_first else f"{self.path}.tmp"
@@ -157,12 +186,11 @@ class RootKeySync:
             descriptor = files.open_file(anchored(temporary), flags)
         try:
             with raising_disk_full(self.path):
-                write_all(files.pwrite, descriptor, root_keys_file.render_file(pair), 0)
+                write_all(files.pwrite, descriptor, content, 0)
             files.sync(descriptor)
         finally:
             os.close(descriptor)
         files.replace(anchored(temporary), anchored(self.path))
-        self._written = pair
 
 
 def _pair_of(key: AccessKeyRecord) -> RootPair:

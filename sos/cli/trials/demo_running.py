@@ -46,8 +46,11 @@ class RunningDemo(ABC):
         return self.configs[number - 1].s3.listen
 
     def root_keys(self) -> RootPair:
-        """The cluster's root keys, as node 1 wrote them."""
-        return read_file(self.configs[0].node.data)
+        """The cluster's root keys, from the first node that has them: a stopped one does not."""
+        for config in self.configs[:-1]:
+            with suppress(FileNotFoundError):
+                return read_file(config.node.data)
+        return read_file(self.configs[-1].node.data)
 
     def status(self, number: int) -> dict[str, object]:
         """The JSON of `sos status` of the node. Raises: AdminUnreachable."""

@@ -59,7 +59,9 @@ def test_a_demo_keeps_all_its_files_private(tmp_path: Path) -> None:
     try:
         assert process.stdout is not None
         assert any("Ctrl-C stops all" in line for line in process.stdout)
-        modes = {path: path.lstat().st_mode & 0o077 for path in data.rglob("*")}
+        modes = {
+            path: path.lstat().st_mode & 0o077 for path in data.rglob("*") if not path.is_symlink()
+        }
     finally:
         process.terminate()
         process.communicate(timeout=30)

@@ -1,6 +1,7 @@
 """The master key on real nodes: adoption, wrong keys, sealed secrets and rotation."""
 
 import json
+import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import ClientError
 
+from sos.config import root_keys_file
 from tests.support.cluster.access_keys import FIRST, client, rotate, run
 from tests.support.cluster.admin_requests import post
 from tests.support.cluster.master_keys import (
@@ -53,7 +55,7 @@ def test_new_cluster_stores_no_secret_and_starts_only_with_its_key(tmp_path):
         (tmp_path / "secret").write_text("an-imported-secret")
         words = f"key create --access-key IMPORTED --secret-key-file {tmp_path}/secret"
         assert run(node, f"{words} --data {node.data}").exit_code == 0
-        assert files_with(node, FIRST.secret_key) == ["root-keys"]
+        assert files_with(node, FIRST.secret_key) == []
 
         (node.data / "root-keys").unlink()
         assert "If it was deleted" in run(node, f"key list --data {node.data}").stderr
@@ -96,12 +98,35 @@ def test_interrupted_first_start_still_writes_the_root_keys_once(tmp_path):
 
         del node.environment["SOS_FAILPOINTS"]
         cluster.start()
-        assert files_with(node, FIRST.secret_key) == ["root-keys"]
+        assert root_keys_file.read_file(str(node.data)) == FIRST
 
         cluster.stop_node(node)
         (node.data / "root-keys").unlink()
         cluster.start()
-        assert files_with(node, FIRST.secret_key) == []
+        assert not (node.data / "root-keys").is_symlink()
+
+
+def test_root_keys_are_only_in_memory_and_only_while_the_node_runs(tmp_path):
+    with Cluster(tmp_path, count=1) as cluster:
+        (node,) = cluster.nodes
+        give_keys(node, MASTER_KEY)
+        cluster.start()
+        link = node.data / "root-keys"
+        first = link.resolve()
+        assert [path.stat().st_mode & 0o077 for path in (first, first.parent)] == [0, 0]
+
+        pair = rotate(node, f"--data {node.data}")
+        assert root_keys_file.read_file(str(node.data)) == pair
+        assert not first.parent.exists()
+        shutil.rmtree(link.resolve().parent)  # As systemd does when the user logs out.
+        cluster.wait(link.exists, "the file is written again")
+        assert run(node, f"key list --data {node.data}").exit_code == 0
+
+        last = link.resolve()
+        cluster.stop_node(node)
+        assert not last.parent.exists()
+        assert files_with(node, pair.secret_key) == []
+        assert "in memory" in run(node, f"key list --data {node.data}").stderr
 
 
 def test_formation_rejoin_and_recovery_with_a_master_key(tmp_path):

@@ -79,7 +79,9 @@ class Observer:
 
     def _search_files(self, step, place, directory):
         for parent, _, names in os.walk(directory):
-            for path in (os.path.join(parent, name) for name in names if name != "root-keys"):
+            for path in (os.path.join(parent, name) for name in names):
+                if os.path.islink(path):  # It leads off the disk.
+                    continue
                 if os.path.isfile(path):
                     with suppress(FileNotFoundError), open(path, "rb") as file:
                         self._search(step, place, file.read())

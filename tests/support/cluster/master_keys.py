@@ -23,7 +23,8 @@ def keys_of(node):
 def files_with(node, secret):
     data = secret.encode() if isinstance(secret, str) else secret
     files = [path for path in (*node.data.rglob("*"), node.log_path) if path.is_file()]
-    return [path.name for path in files if data in path.read_bytes()]
+    on_disk = [path for path in files if not path.is_symlink()]
+    return [path.name for path in on_disk if data in path.read_bytes()]
 
 
 class KeyProgram:
