@@ -220,6 +220,8 @@ def test_older_node_never_creates_a_stronger_key():
     async def older(request):
         if request.path == CHALLENGE_PATH:
             return await node.serve(request)
+        if request.path != "/keys":
+            return Response(status=405, body=b'{"error": "only GET"}')
         if "access" in (document := json.loads(request.body)):
             return Response(status=400, body=b'{"error": "unknown: access"}')
         created.append(document)
