@@ -1,6 +1,7 @@
 """The actions of `sos import --identities`. Pure.
 
-Each one creates an entry whole, or confirms that an equal one exists. It never changes an entry.
+Each one creates an entry whole, or confirms that an equal one exists. The only change to an entry
+is to disable a key that MinIO has disabled.
 In a dry run, the policies, groups and user that an entry refers to need not exist yet.
 """
 
@@ -11,6 +12,7 @@ from dataclasses import replace
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.security.identities import IdentityRecord
+from sos.catalog.schema.security.identity_tables import DELETED_HOLDERS, holder_digest
 from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.iam.actions import groups, identities, keys, minio
 from sos.iam.declaration import GROUP, USER, On, action
@@ -23,6 +25,7 @@ from sos.shared.iam_shapes import Name, PolicyName, Shape, Text
 
 class Imported(Shape, frozen=True):
     is_new: bool
+    is_newly_disabled: bool = False
 
 
 @action("ImportMinioPolicy", On.OPERATOR_ONLY)
@@ -77,12 +80,18 @@ def import_user(
         key = scope.draft.access_key(name)
         if key is None or key.user != old.unique_id:
             return _require_equal(key=False)
+        if old.enabled and not enabled and _secret(scope, key) == secret_access_key:
+            identities.set_status(
+                _rehearsal(scope) if dry_run else scope, USER, name=name, enabled=False
+            )
+            return Imported(is_new=False, is_newly_disabled=True)
         return _require_equal(
             secret=_secret(scope, key) == secret_access_key,
             status=old.enabled == enabled and key.is_usable,
             policies=_has_exactly_policies(scope, old, policies),
             groups={group.name for group in scope.groups_of(old)} == set(member_of),
         )
+    _refuse_deleted(scope, f"user {name}", f"key {name}")
     scope = _rehearsal(scope, policies) if dry_run else scope
     minio.put_user(
         scope, name=name, secret_access_key=secret_access_key, enabled=enabled, policies=policies
@@ -116,6 +125,11 @@ def import_service_account(
     expires_ms = int(expires.timestamp() * 1000) if expires else 0
     if old := scope.draft.access_key(access_key_id):
         owner = scope.draft.identity(old.user)
+        is_same_key = old.account == scope.account and _secret(scope, old) == secret_access_key
+        if is_same_key and old.is_usable and not enabled:
+            if not dry_run:
+                scope.draft.put(replace(old, active=False))
+            return Imported(is_new=False, is_newly_disabled=True)
         return _require_equal(
             owner=old.account == scope.account and (owner.name if owner else "") == name,
             secret=_secret(scope, old) == secret_access_key,
@@ -123,6 +137,7 @@ def import_service_account(
             policy=is_same_policy(old.policy, minio.key_policy(policy_document)),
             expiry=old.expires_ms == expires_ms,
         )
+    _refuse_deleted(scope, f"key {access_key_id}")
     if 0 < expires_ms <= scope.now_ms:
         raise InvalidInput(message="The service account has expired.")
     scope = _rehearsal(scope) if dry_run else scope
@@ -140,6 +155,13 @@ def import_service_account(
         enabled=enabled,
     )
     return Imported(is_new=True)
+
+
+def _refuse_deleted(scope: Scope, *labels: str) -> None:
+    """Raise InvalidInput if the account has deleted one of these, so that it stays deleted."""
+    deleted = scope.view.get(DELETED_HOLDERS, scope.account)
+    if deleted and any(holder_digest(label) in deleted.digests for label in labels):
+        raise InvalidInput(message="It was deleted in SOS, and stays deleted.")
 
 
 def _rehearsal(scope: Scope, policies: tuple[str, ...] = ()) -> Scope:

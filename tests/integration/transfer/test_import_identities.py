@@ -169,14 +169,6 @@ def test_second_run_creates_nothing_and_shows_no_secret(node, minio, reports):
     )
 
 
-def test_repeated_run_names_a_deleted_key_that_it_brings_back(node, minio, reports):
-    assert not any("If you deleted" in note for report in reports for note in report["notes"])
-    assert sos("user", "delete", "idle", "--force", *admin_of(node)).returncode == 0
-    for flags, verb in ((["--dry-run"], "would create"), ([], "created")):
-        done = run_import(node, minio.endpoint, minio.variables, "--identities", *flags)
-        assert f"{verb} more: user 'idle'." in done.stdout
-
-
 def test_entries_that_differ_are_named_and_kept(node, rerun):
     def edit(files):
         files["users"]["app"]["secretKey"] = "another-secret"
@@ -184,7 +176,6 @@ def test_entries_that_differ_are_named_and_kept(node, rerun):
         files["users"]["gone"]["status"] = "enabled"
         files["users"]["APP"] = files["users"]["idle"]
         files["policies"]["read-only"] = files["policies"]["readwrite"]
-        files["svcaccts"]["of-root"]["status"] = "off"
 
     report = rerun(edit)
 
@@ -192,7 +183,6 @@ def test_entries_that_differ_are_named_and_kept(node, rerun):
     assert "differs in: secret, policies;" in reasons["user 'app'"]
     assert "differs in: status;" in reasons["user 'gone'"]
     assert "differs in: statements;" in reasons["policy 'read-only'"]
-    assert "differs in: status;" in reasons["service account 'of-root'"]
     assert "already exists" in reasons["user 'APP'"]
     assert "SOS keeps 1 access key ('off') that MinIO does not have." in report["notes"]
     assert rights(s3_client(node), node.s3_port, "app") == "list get put"
@@ -255,3 +245,25 @@ def test_reply_that_is_no_complete_export_is_refused(minio, message):
         pytest.raises(SosError, match=message),
     ):
         asyncio.run(read(url))
+
+
+def test_repeated_run_disables_what_minio_has_disabled(node, rerun):
+    def edit(files):
+        files["users"]["app"]["status"] = "disabled"
+        files["svcaccts"]["of-root"]["status"] = "off"
+
+    names = ("app", "of-root")
+    assert all(rights(s3_client(node), node.s3_port, name) for name in names)
+
+    report = rerun(edit)
+
+    assert "The user 'app' was disabled, as in MinIO." in report["notes"]
+    assert not any(rights(s3_client(node), node.s3_port, name) for name in names)
+
+
+def test_repeated_run_leaves_a_deleted_user_deleted(node, minio, reports):
+    assert sos("user", "delete", "idle", "--force", *admin_of(node)).returncode == 0
+    for flags in (["--dry-run"], []):
+        done = run_import(node, minio.endpoint, minio.variables, "--identities", *flags)
+        assert "user 'idle': InvalidInput: It was deleted in SOS" in done.stdout
+    assert "idle" not in sos("user", "list", *admin_of(node)).stdout

@@ -176,6 +176,9 @@ class IdentityImport:
         self._carried_over.add(entry)
         self._report.carried_identities.append(entry)
         self._counts(entry).count(is_new=result["IsNew"])
+        if result.get("IsNewlyDisabled"):
+            verb = "would be" if self._job.options.dry_run else "was"
+            self._report.notes.append(f"The {entry[0]} {entry[1]!r} {verb} disabled, as in MinIO.")
         if not result["IsNew"]:
             self._is_repeated = True
         elif secret:
@@ -203,23 +206,13 @@ class IdentityImport:
                 self._leave_out((noun, name), reason)
 
     def _note_created_keys(self) -> None:
-        """Name each key that a repeated run adds, because the operator may have deleted it in SOS.
-
-        A deletion can leave no record, so the import cannot tell such a key from a new key.
-        """
-        if not (self._is_repeated and self._created_keys):
-            return
-        names = ", ".join(f"{noun} {name!r}" for noun, name in self._created_keys)
-        if self._job.options.dry_run:
-            verb = "would create"
-            remedy = "delete it in MinIO before the import"
-        else:
-            verb = "created"
-            remedy = "it is back: run `sos user delete` or `sos key delete`"
-        self._report.notes.append(
-            f"SOS already had some of MinIO's identities, and this run {verb} more: {names}."
-            f" If you deleted one of these in SOS, {remedy}."
-        )
+        """Name each key that a repeated run adds."""
+        if self._is_repeated and self._created_keys:
+            names = ", ".join(f"{noun} {name!r}" for noun, name in self._created_keys)
+            verb = "would create" if self._job.options.dry_run else "created"
+            self._report.notes.append(
+                f"SOS already had some of MinIO's identities, and this run {verb} more: {names}."
+            )
 
     async def _note_other_keys(self) -> None:
         """Name the keys that only SOS has, because MinIO may have deleted them since a run."""
