@@ -10,7 +10,7 @@ import click
 
 from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes, format_count
-from sos.tools.movers.importer.bucket import Options
+from sos.tools.movers.importer.options import Options
 from sos.tools.movers.importer.report import ComparisonCounts, Counts, Problem, Report
 
 
@@ -35,10 +35,10 @@ def _notes(report: Report, options: Options) -> list[str]:
             f"SOS keeps {format_count(totals.deletions_not_applied, 'version')} that the source"
             " has deleted. --delete applies such deletions."
         )
-    if totals.unchanged and not options.recheck:
+    if totals.unchanged and not (options.recheck or options.deep):
         notes.append(
-            "Listings do not show changed tags, retention or legal holds of versions that were"
-            " copied before. --recheck compares them."
+            "The tags of versions that were copied before are compared only if a lifecycle rule"
+            " or a policy uses them. --recheck compares all tags."
         )
     if totals.verified_by_size_only:
         notes.append(
@@ -58,7 +58,7 @@ def _notes(report: Report, options: Options) -> list[str]:
     if options.dry_run:
         notes.append(
             "This was a dry run. It finds archived objects, but not other unreadable ones or"
-            " documents that SOS refuses, and does not compare settings and access."
+            " documents that the node refuses, and does not list every difference in settings."
         )
     return notes
 

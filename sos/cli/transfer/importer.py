@@ -14,6 +14,7 @@ from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import trim
 from sos.cli.buckets.arguments import BUCKET, Bucket
+from sos.cli.buckets.snapshot_api import command_line
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
 from sos.cli.level_watch import watching_level
@@ -31,8 +32,8 @@ from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.import_report import print_json, print_text
 from sos.config.drive_paths import expand_paths
 from sos.net.address import Address
-from sos.tools.movers.importer.bucket import Options
 from sos.tools.movers.importer.local_store import open_directories, open_folder
+from sos.tools.movers.importer.options import REPLACEABLE, Options
 from sos.tools.movers.importer.report import Report
 from sos.tools.movers.importer.run import run_import
 from sos.tools.movers.importer.s3_store import open_endpoint
@@ -88,7 +89,23 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
 @click.option(
     "--recheck",
     is_flag=True,
-    help="Also compare the tags, retention and legal hold of each version that was copied before.",
+    help="Compare the tags of each version that was copied before, even if no rule or policy uses"
+    " them.",
+)
+@click.option(
+    "--replace",
+    "replaced",
+    metavar="SETTING",
+    multiple=True,
+    type=click.Choice(REPLACEABLE),
+    help="Replace this setting in SOS with the source's. Repeat the flag for several. If clients"
+    " wrote to the bucket, the setting only becomes stricter.",
+)
+@click.option(
+    "--allow-more-open",
+    is_flag=True,
+    help="Copy into a bucket that is more open than its source or expires more, and withhold no"
+    " grant.",
 )
 @click.option("--dry-run", is_flag=True, help="Print counts and sizes, and change nothing.")
 @click.option(
@@ -97,9 +114,7 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     help="Only compare the source with SOS, and exit with 1 if an object differs. A difference in "
     "settings or access is listed, and fails with --strict.",
 )
-@click.option(
-    "--deep", is_flag=True, help="In the comparison, also read and compare the bytes of both sides."
-)
+@click.option("--deep", is_flag=True, help="Also compare the tags and the bytes of both sides.")
 @click.option(
     "--parallel",
     metavar="N",
@@ -142,6 +157,8 @@ def import_buckets(
     delete: bool,
     allow_empty: bool,
     recheck: bool,
+    replaced: tuple[str, ...],
+    allow_more_open: bool,
     dry_run: bool,
     verify: bool,
     deep: bool,
@@ -159,7 +176,8 @@ def import_buckets(
 
     An endpoint's keys are read from the AWS variables or the profile. For MinIO's
     drives, MINIO_ROOT_USER names the root user, and MINIO_KMS_SECRET_KEY decrypts the files.
-    A second run copies only the difference, and never overwrites what clients wrote to SOS. The
+    A second run copies only the difference, and never overwrites what clients wrote to SOS.
+    Nothing is copied into a bucket that is more open than its source. The
     command ends with a comparison of both sides and a report, and exits with 1 if anything was not
     carried over.
 
@@ -178,6 +196,9 @@ def import_buckets(
         identities=identities,
         minio_policies=minio_policies,
         recheck=recheck,
+        replace=replaced,
+        allow_more_open=allow_more_open,
+        has_into=into is not None,
         verify=verify,
         deep=deep,
         parallel=parallel,
@@ -185,6 +206,7 @@ def import_buckets(
         version_map=None if version_map is None else Path(version_map),
     )
     _refuse_conflicting_flags(options, sources, into, strict=strict)
+    options = replace(options, command=_repeatable_command(options, sources, into))
     store = _open_source(sources, into, has_identities=identities)
     secret = root_secret(data)
     accounts = list_all(admin, data, LIST_ACCOUNTS, by="number")
@@ -231,6 +253,20 @@ def _all_sources(sources: tuple[str, ...], *, delete: bool) -> tuple[str, ...]:
     return sources
 
 
+def _repeatable_command(options: Options, sources: tuple[str, ...], into: str | None) -> str:
+    """Return the part of this command line that a suggested command repeats."""
+    words = [word for source in sources for word in ("--from", source)]
+    for flag, text in (("--into", into), ("--account", options.account)):
+        if text is not None:
+            words += [flag, text]
+    switches = {
+        "--decrypt": options.decrypt,
+        "--minio-policies": options.minio_policies,
+        "--allow-namesakes": options.allow_namesakes,
+    }
+    return command_line("import", *words, *(flag for flag, is_set in switches.items() if is_set))
+
+
 def _refuse_conflicting_flags(
     options: Options, sources: tuple[str, ...], into: str | None, *, strict: bool
 ) -> None:
@@ -250,6 +286,10 @@ def _refuse_conflicting_flags(
         raise click.UsageError("--dry-run makes no comparison: use --verify --deep")
     if strict and options.dry_run:
         raise click.UsageError("--dry-run makes no comparison: use --verify --strict")
+    if options.verify and options.replace:
+        raise click.UsageError("--verify only compares: leave out --replace")
+    if into is not None and set(options.replace) - {"lifecycle"}:
+        raise click.UsageError("--into keeps the bucket's settings: --replace takes only lifecycle")
     if options.verify and options.allow_namesakes:
         raise click.UsageError("--verify only compares: leave out --allow-namesakes")
     if into is not None and options.buckets:

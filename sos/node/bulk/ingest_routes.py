@@ -8,17 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.limits import KEY_BYTES_MAX
+from sos.catalog.rules.stored_policies import identity_policies
+from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.commands import RecordConversion
 from sos.catalog.schema.fields import bucket_name
-from sos.catalog.schema.model import AccessKeyId, VersionNumber
+from sos.catalog.schema.model import AccessKeyId, AccountId, BucketSetting, VersionNumber
 from sos.catalog.schema.results import VersionPosition
+from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX
+from sos.catalog.schema.security.signers import operator_id
 from sos.node.bulk.changes import BodyStream, changes_of, invalid, run_audited
+from sos.s3.access.acl import CANNED
+from sos.s3.access.policy.binding import find_account
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
 from sos.s3.protection.carrying import carry
@@ -42,9 +48,12 @@ from sos.service.objects.requests import ObjectRef
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall, BulkHandler, BulkServer
     from sos.catalog.schema.model import BucketRecord
+    from sos.catalog.store.views import View
     from sos.s3.imports import BucketImports
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.services import Services
+
+_TAG_CONDITION: Final = EXISTING_TAG_PREFIX.removesuffix("/")  # JSON may escape the slash.
 
 
 class IngestRoutes:
@@ -55,6 +64,7 @@ class IngestRoutes:
         self._ingest = services.ingest
         self._reader = services.reader
         self._buckets = buckets
+        self._settings = services.buckets
 
     def serve(self, server: BulkServer) -> None:
         """Register the routes."""
@@ -63,14 +73,19 @@ class IngestRoutes:
             "create_bucket": self._create_bucket,
             "put_setting": partial(self._put_setting, is_carried=False),
             "put_carried_setting": partial(self._put_setting, is_carried=True),
+            "delete_setting": self._delete_setting,
             "record_conversion": self._record_conversion,
             "protection": self._protection,
             "carry": self._carry,
-            "list": self._list,
+            "carry_for_new": self._carry_for_new,
+            "has_tag_conditions": self._has_tag_conditions,
+            "list": partial(self._list, with_acls=False),
+            "list_with_acls": partial(self._list, with_acls=True),
             "version_ids": self._version_ids,
             "sha256": self._sha256,
             "store": self._store,
             "revise": self._revise,
+            "put_acl": self._put_acl,
             "delete": self._delete,
         }
         for name, handler in handlers.items():
@@ -97,6 +112,21 @@ class IngestRoutes:
         )
         await _change_bucket(call, storing, bucket=name, setting=setting.setting.name.lower())
 
+    async def _delete_setting(self, call: BulkCall) -> None:
+        _, number = call.arguments
+        setting = BucketSetting(number)
+        if setting not in IMPORTED_SETTINGS:
+            raise ValueError("this setting cannot be imported")
+        session, bucket = await self._open(call)
+
+        async def delete() -> Outcome:
+            operator = operator_id(bucket.owner)
+            return outcome_of(
+                await self._settings.put_setting(session, operator, bucket.name, setting, None)
+            )
+
+        await _change_bucket(call, delete(), bucket=bucket.name, setting=setting.name.lower())
+
     async def _record_conversion(self, call: BulkCall) -> None:
         (name,) = call.arguments
         session = self._session(bucket_name(name))
@@ -111,21 +141,42 @@ class IngestRoutes:
         await call.send_message([await session.read(lambda view: describe(view, bucket).pack())])
 
     async def _carry(self, call: BulkCall) -> None:
-        _, data, allows_namesakes = call.arguments
+        _, bucket = await self._open(call)
+        await self._send_carried(call, bucket.owner)
+
+    async def _carry_for_new(self, call: BulkCall) -> None:
+        """Like ``_carry``, for a bucket that a dry run does not create."""
+        *_, owner = call.arguments
+        account = await self._sessions.internal().read(lambda view: find_account(view, str(owner)))
+        if account is None:
+            raise NotFound(f"the account {owner} does not exist")
+        await self._send_carried(call, account)
+
+    async def _send_carried(self, call: BulkCall, owner: AccountId) -> None:
+        name, data, allows_namesakes, *_ = call.arguments
         source = BucketProtection.unpack(data)
-        session, bucket = await self._open(call)
+        session = self._sessions.internal()
         reported_level = self._sessions.catalog.link.state.reported_level
         carried = await session.read(
             lambda view: carry(
                 view,
                 source,
-                bucket=bucket.name,
-                owner=bucket.owner,
+                bucket=bucket_name(name),
+                owner=owner,
                 allows_namesakes=allows_namesakes is True,
                 has_level=max(reported_level, view.level()) >= LEVEL_PROTECTION,
             )
         )
         await call.send_message([carried.pack()])
+
+    async def _has_tag_conditions(self, call: BulkCall) -> None:
+        """Answer whether the policy of an identity or a key depends on the tags of objects."""
+
+        def query(view: View) -> bool:
+            policies = identity_policies(view, _TAG_CONDITION)
+            return any(_TAG_CONDITION in policy.text.lower() for policy in policies)
+
+        await call.send_message([bytes([await self._sessions.internal().read(query)])])
 
     def _session(self, bucket: str) -> CatalogSession:
         return self._sessions.for_request(OperatorAuthorization(bucket))
@@ -140,12 +191,15 @@ class IngestRoutes:
         return session, bucket
 
     # --- versions ---------------------------------------------------------------------------------
-    async def _list(self, call: BulkCall) -> None:
+    async def _list(self, call: BulkCall, *, with_acls: bool) -> None:
         _, prefix, after = call.arguments
         if not isinstance(prefix, str) or len(prefix.encode()) > KEY_BYTES_MAX:
             raise ValueError(f"a prefix has at most {KEY_BYTES_MAX} bytes")
         start = None if after is None else decode(VersionPosition, after)
-        listed, end = await self._ingest.list_versions(*await self._open(call), prefix, start)
+        session, bucket = await self._open(call)
+        listed, end = await self._ingest.list_versions(
+            session, bucket, prefix, start, with_acls=with_acls
+        )
         await call.send_message([[encode(version) for version in listed], end and encode(end)])
 
     async def _version_ids(self, call: BulkCall) -> None:
@@ -189,6 +243,16 @@ class IngestRoutes:
                 if (revision := changes.validate(Revision, data, check_revision)) is not None:
                     revise = partial(self._ingest.revise, session, bucket.name, revision)
                     await changes.start(revision.target.key, revise)
+
+    async def _put_acl(self, call: BulkCall) -> None:
+        _, data, acl = call.arguments
+        target = decode(ImportedVersion, data)
+        check_target(target)
+        if acl not in ("", *CANNED):
+            raise ValueError("the ACL is not a canned ACL")
+        session, bucket = await self._open(call)
+        storing = self._ingest.put_acl(session, bucket, target, acl)
+        await _change_bucket(call, storing, bucket=bucket.name, key=target.key, acl=acl)
 
     async def _delete(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)

@@ -10,7 +10,7 @@ from enum import Enum
 from functools import cache
 from typing import Annotated, Any, Final
 
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.limits import KIB
 from sos.base.packing import PackingError, pack, unpack
 from sos.base.values import value
@@ -140,6 +140,7 @@ class ListedVersion:
     lock: ObjectLock | None
     has_client_tags: bool  # A client changed the tags after the import.
     has_client_lock: bool
+    acl: Annotated[str, Since(LEVEL_SAFE_DEFAULTS)] = ""  # Only for a caller that asks for it.
 
 
 class Status(Enum):

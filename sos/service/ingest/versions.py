@@ -15,14 +15,21 @@ from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.limits import LIST_KEYS_MAX
 from sos.catalog.rules.encryption_default import requires_encryption
 from sos.catalog.rules.imports import import_refusal
-from sos.catalog.schema.commands import DeleteImported, ImportVersion, ReviseImported, WholeContent
-from sos.catalog.schema.model import AccountId, ChecksumAlgorithm, EncryptionMode, Origin
+from sos.catalog.schema.commands import (
+    DeleteImported,
+    ImportVersion,
+    PutObjectAcl,
+    ReviseImported,
+    WholeContent,
+)
+from sos.catalog.schema.model import AccountId, ChecksumAlgorithm, EncryptionMode, Origin, Stored
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.encryption import stored_size
+from sos.catalog.schema.security.signers import operator_id
 from sos.service.encryption.key_requests import NoMasterKey, ServerKey
 from sos.service.ingest.bodies import CiphertextBody, Splitter, VerifiedBody
 from sos.service.ingest.messages import CHANGES_MAX, WHOLE_BYTES_MAX, ListedVersion, Outcome, Status
-from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused, outcome_of
+from sos.service.ingest.outcomes import DONE, UNCHANGED, ChangeRefused, outcome_of
 from sos.service.ingest.uploads import ImportUploads, parts_of
 from sos.service.objects.requests import UploadDigests
 
@@ -184,6 +191,28 @@ class IngestService:
         )
         return outcome_of(await session.propose(command))
 
+    async def put_acl(
+        self, session: CatalogSession, bucket: BucketRecord, target: ImportedVersion, acl: str
+    ) -> Outcome:
+        """Replace the ACL of a version, as its owner would. Raises: Unavailable, OutcomeUnknown."""
+        record = await session.read(
+            lambda view: view.visible_version(bucket, target.key, target.version)
+        )
+        if record is None or record.origin is None or record.origin.digest != target.origin:
+            return outcome_of(Rejection.NO_SUCH_VERSION)
+        command = PutObjectAcl(
+            access_key=operator_id(bucket.owner),
+            bucket=bucket.name,
+            key=target.key,
+            acl=acl,
+            seen_acl=record.acl,
+            seen_owner=record.owner,
+            version=target.version,
+            access_epoch=bucket.access_epoch,
+        )
+        result = await session.propose(command)
+        return DONE if isinstance(result, Stored) else outcome_of(result)
+
     async def delete(
         self, session: CatalogSession, bucket: str, target: ImportedVersion
     ) -> Outcome:
@@ -203,6 +232,8 @@ class IngestService:
         bucket: BucketRecord,
         prefix: str,
         after: VersionPosition | None,
+        *,
+        with_acls: bool,
     ) -> tuple[list[ListedVersion], VersionPosition | None]:
         """Return a page of versions, and its end if another page follows."""
 
@@ -218,7 +249,7 @@ class IngestService:
             for entry in page.versions:
                 record = view.visible_version(bucket, entry.key, entry.version)
                 assert record is not None, "a listed version has no row"
-                listed.append(_listed(entry.key, record))
+                listed.append(_listed(entry.key, record, with_acl=with_acls))
             return listed, page.last if page.truncated else None
 
         return await session.read(query)
@@ -238,7 +269,7 @@ def _has_origin(bucket: BucketRecord, version: NewVersion, view: View) -> bool:
     return any(origin is not None and origin.digest == version.origin for origin in origins)
 
 
-def _listed(key: str, record: ObjectRecord) -> ListedVersion:
+def _listed(key: str, record: ObjectRecord, *, with_acl: bool) -> ListedVersion:
     origin = record.origin or Origin(b"")
     return ListedVersion(
         key=key,
@@ -252,4 +283,5 @@ def _listed(key: str, record: ObjectRecord) -> ListedVersion:
         lock=record.lock,
         has_client_tags=origin.has_client_tags,
         has_client_lock=origin.has_client_lock,
+        acl=record.acl if with_acl else "",
     )

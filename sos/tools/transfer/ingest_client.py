@@ -16,6 +16,7 @@ from sos.base.errors import SosError
 from sos.base.limits import BLOCK_BYTES
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.model import BucketSetting
 from sos.s3.protection.carrying import unmapped
 from sos.service.ingest.messages import (
     CHANGES_MAX,
@@ -100,6 +101,14 @@ class IngestClient:
             (outcome,) = await self._bulk.request("ingest.put_setting", arguments)
         return decode(Outcome, outcome)
 
+    async def delete_setting(self, bucket: str, setting: BucketSetting) -> Outcome:
+        """Remove a configuration document. Raises: SosError if the node's release cannot."""
+        return await self._replace("delete_setting", [bucket, setting.value])
+
+    async def has_tag_conditions(self) -> bool:
+        """Whether an identity's or a key's policy uses the tags of objects, or may use them."""
+        return await self._if_offered("has_tag_conditions", []) != bytes([False])
+
     async def protection(self, bucket: str) -> BucketProtection:
         """Describe an existing bucket. A node of release 0.6.0 shows only its settings."""
         if described := await self._if_offered("protection", [bucket]):
@@ -121,6 +130,19 @@ class IngestClient:
             return BucketProtection.unpack(carried)
         return unmapped(source, await self.protection(bucket))
 
+    async def carry_for_new(
+        self, source: BucketProtection, bucket: str, owner: str, *, allows_namesakes: bool
+    ) -> BucketProtection | None:
+        """Like ``carry``, for a bucket that does not exist. None if the node's release cannot."""
+        arguments: list[object] = [bucket, source.pack(), allows_namesakes, owner]
+        carried = await self._if_offered("carry_for_new", arguments)
+        return None if carried is None else BucketProtection.unpack(carried)
+
+    async def _replace(self, route: str, arguments: list[object]) -> Outcome:
+        if (outcome := await self._if_offered(route, arguments)) is None:
+            raise SosError("the node is too old for --replace: upgrade it first")
+        return decode(Outcome, outcome)
+
     async def _if_offered(self, route: str, arguments: list[object]) -> bytes | None:
         """Return the response, or None if the node lacks the route or the bucket."""
         try:
@@ -132,14 +154,27 @@ class IngestClient:
         return bytes(response)
 
     # --- versions ---------------------------------------------------------------------------------
-    async def list_versions(self, bucket: str, prefix: str = "") -> AsyncIterator[ListedVersion]:
+    async def lists_acls(self, bucket: str) -> bool:
+        """Whether the node's release accepts ``with_acls`` in ``list_versions``."""
+        try:
+            await self._bulk.request("ingest.list_with_acls", [bucket, "\0", None])
+        except BulkRefused as error:
+            if error.status != 404:
+                raise
+            return False
+        return True
+
+    async def list_versions(
+        self, bucket: str, prefix: str = "", *, with_acls: bool = False
+    ) -> AsyncIterator[ListedVersion]:
         """Yield all versions, by key in UTF-8 byte order and then newest first.
 
         Each page of a few hundred versions is consistent in itself.
         """
+        route = "ingest.list_with_acls" if with_acls else "ingest.list"
         after: bytes | None = None
         while True:
-            rows, after = await self._bulk.request("ingest.list", [bucket, prefix, after])
+            rows, after = await self._bulk.request(route, [bucket, prefix, after])
             for row in rows:
                 yield decode(ListedVersion, row)
             if after is None:
@@ -174,6 +209,12 @@ class IngestClient:
     async def revise(self, bucket: str, revisions: Sequence[Revision]) -> list[Outcome]:
         """Change the tags or locks of imported versions, except those that a client changed."""
         return await self._in_batches(partial(self._change, "ingest.revise", bucket), revisions)
+
+    async def put_acl(self, bucket: str, version: ListedVersion, acl: str) -> Outcome:
+        """Give an imported version a canned ACL, or "". That counts as a change by a client."""
+        assert version.origin is not None
+        target = ImportedVersion(key=version.key, version=version.version, origin=version.origin)
+        return await self._replace("put_acl", [bucket, encode(target), acl])
 
     async def delete(self, bucket: str, versions: Sequence[ImportedVersion]) -> list[Outcome]:
         """Permanently delete imported versions, unless they are locked or a client changed them."""

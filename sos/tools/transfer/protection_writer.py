@@ -44,14 +44,17 @@ class ProtectionWriter:
         # The original's public access block, once this writer has stored it.
         self.block: PublicAccessBlock | None = None
 
+    def is_interrupted(self, copy: BucketProtection) -> bool:
+        """Whether ``copy`` has a temporary block, as an interrupted run leaves it."""
+        block = block_of(self._original.documents.get(_BLOCK))
+        present = block_of(copy.documents.get(_BLOCK))
+        is_policy_suspended = block.block_policy and present == _suspending_policy(block)
+        return is_policy_suspended or (block.block_acls and present == _suspending_acls(block))
+
     async def resume(self) -> None:
         """Restore the original's block, if an interrupted run has left a temporary block."""
-        block = block_of(self._original.documents.get(_BLOCK))
-        present = block_of((await self._ingest.protection(self._bucket)).documents.get(_BLOCK))
-        is_policy_suspended = block.block_policy and present == _suspending_policy(block)
-        are_acls_suspended = block.block_acls and present == _suspending_acls(block)
-        if is_policy_suspended or are_acls_suspended:
-            await self._replace_block(block)
+        if self.is_interrupted(await self._ingest.protection(self._bucket)):
+            await self._replace_block(block_of(self._original.documents.get(_BLOCK)))
 
     async def put(self, new: Setting, *, replaces: bool = True) -> Outcome:
         """Write one setting. Without ``replaces``, the bucket keeps a different document.

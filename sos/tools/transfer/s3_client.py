@@ -70,6 +70,7 @@ class _Request:
     # Some stores decompress an object that is stored with gzip, unless the request accepts gzip.
     accepts_gzip: bool = False
     stored_bytes: int | None = None
+    is_anonymous: bool = False
 
 
 class S3Client:
@@ -134,6 +135,17 @@ class S3Client:
                 return reply
             except (S3Refused, OSError) as error:
                 await self._back_off(request, error, backoff)
+
+    async def is_public(self, method: str, bucket: str, key: str, query: Query) -> bool:
+        """Return whether the store accepts this request without a signature."""
+        try:
+            response = await self._open(_Request(method, bucket, key, query, {}, is_anonymous=True))
+        except S3Refused as error:
+            if error.is_transient:
+                raise
+            return False
+        response.release()
+        return True
 
     @asynccontextmanager
     async def download(
@@ -220,6 +232,8 @@ class S3Client:
 
     async def _renew_keys(self, request: _Request, used: Keys, refusal: S3Refused) -> bool:
         """Replace the keys if they have expired, and return whether there are newer ones."""
+        if request.is_anonymous:
+            return False
         if refusal.is_expired or (refusal.is_unknown_key and self._has_succeeded):
             await self._keys.replace(used, refusal.cause)
             return True
@@ -278,6 +292,8 @@ class S3Client:
             payload_hash=UNSIGNED_PAYLOAD if request.body else EMPTY_SHA256,
             now_ms=SystemClock().wall_ms(),
         )
+        if request.is_anonymous:
+            signed = {"host": host}
         # Proxies rewrite this header, so the signature does not cover it.
         signed["accept-encoding"] = "gzip" if request.accepts_gzip else "identity"
         query = f"?{encode_query(request.query)}" if request.query else ""

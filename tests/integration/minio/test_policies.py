@@ -333,7 +333,8 @@ def test_import_reports_whom_a_policy_now_affects(minio, node, root):
         report = json.dumps(import_report(node, url, minio.variables, "site"))
 
     assert "site/private/* now stops every user and root" in report
-    assert f"now covers {other_user.access_key}" in report
+    assert "apply only to anonymous callers. To extend them to users: sos import" in report
+    assert (send(other_user, "site", "GET /k"), "more_open" in report) == (403, False)
     assert send(root, "site", "GET /private/k") == 403
 
     root.client().delete_bucket_policy(Bucket="site")

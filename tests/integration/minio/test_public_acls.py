@@ -52,7 +52,7 @@ def test_public_acls_open_nothing_in_converted_and_new_buckets(tmp_path):
             upload_with_acls(store, bucket)
             assert readable(store, bucket) == CLOSED
 
-    buckets = ["converted", "converted-with-acl"]
+    buckets = ["converted", "converted-with-acl", "with-policy"]
     (drive,) = stopped_volume(tmp_path, fill).drives
     server = Server(tmp_path, [drive])
     store = server.store

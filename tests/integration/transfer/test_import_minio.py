@@ -318,10 +318,12 @@ def test_unsupported_settings_are_reported_and_no_policy_is_widened(node, old, b
         document = b"<WebsiteConfiguration><IndexDocument></IndexDocument></WebsiteConfiguration>"
         return with_body(refuse(200, ""), document) if "website" in request.query else None
 
-    policy, website = run(through=has_website)["problems"]
+    report = run(through=has_website)
 
+    website, policy = report["problems"]
     assert "website" in website["message"]
     assert "policy" in policy["message"]
+    assert "--replace policy --allow-more-open" in str(report["notes"])
     assert http_status(f"{node.endpoint}/{bucket}/k") == 403
 
 

@@ -119,9 +119,11 @@ def test_settings_that_the_source_has_removed_are_reported(source, node):
     remove_settings(old)
     report = import_report(node, source.endpoint, KEYS, "removed")
 
-    assert problems(report) == [("conflict", "")] * 4
-    for name in ("policy", "cors", "lifecycle", "ACL"):
-        assert name in str(report["problems"])
+    assert problems(report) == [("bucket", "")]
+    assert "by its acl, lifecycle, policy." in str(report["problems"])
+    report = import_report(node, source.endpoint, KEYS, "removed", "--allow-more-open")
+    assert problems(report) == [("conflict", "")]
+    assert "--replace cors" in str(report["problems"])
     remove_settings(s3_client(node))
     assert import_report(node, source.endpoint, KEYS, "removed")["problems"] == []
 
@@ -286,9 +288,8 @@ def test_operators_block_is_not_taken_for_an_interruption(source, node):
     block = {"RestrictPublicBuckets": True}
     new.put_public_access_block(Bucket="restricted", PublicAccessBlockConfiguration=block)
     for _ in range(2):
-        assert ("conflict", "") in problems(
-            import_report(node, source.endpoint, KEYS, "restricted")
-        )
+        report = import_report(node, source.endpoint, KEYS, "restricted", "--allow-more-open")
+        assert ("public_access_block", "more_open") in differences(report)
         assert http_status(f"{node.endpoint}/restricted/k") == 403
 
 

@@ -21,10 +21,15 @@ def run_import(node, url, keys, *words):
     return done
 
 
+def isolated_variables(keys):
+    """Return the variables for a ``CliRunner``, with no AWS variable but ``keys``."""
+    unset = {name: None for name in os.environ if name.startswith("AWS_")}
+    return unset | {**keys, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
+
+
 def import_report(node, url, keys, bucket, *words):
     """Import one bucket and return the report. The exit code must agree with the report."""
-    variables = {name: None for name in os.environ if name.startswith("AWS_")}
-    variables |= {**keys, "SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
+    variables = isolated_variables(keys)
     command = ["import", "--from", url, "--bucket", bucket, "--json", *words]
     command += ["--admin", f"127.0.0.1:{node.admin_port}"]
     done = CliRunner().invoke(sos, command, env=variables, catch_exceptions=False)

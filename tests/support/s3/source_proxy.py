@@ -49,6 +49,7 @@ class Request:
         self._path, _, query = handler.path.partition("?")
         self._store = store
         self.method = handler.command
+        self.is_signed = "authorization" in handler.headers
         self.accepts_gzip = "gzip" in handler.headers.get("accept-encoding", "")
         self.key = unquote(self._path[1:].partition("/")[2])
         self.query = dict(parse_qsl(query, keep_blank_values=True))

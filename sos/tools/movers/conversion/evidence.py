@@ -29,7 +29,7 @@ from sos.tools.movers.conversion.request import Request, say
 from sos.tools.movers.conversion.source import IMPORT_OPTIONS, RunningStore, Source, import_into
 from sos.tools.movers.conversion.state import Record
 from sos.tools.movers.conversion.survey import Survey
-from sos.tools.movers.importer.bucket import Options
+from sos.tools.movers.importer.options import Options
 from sos.tools.movers.importer.report import Kind, Report
 from sos.tools.transfer.bulk_client import BulkClient
 from sos.tools.transfer.ingest_client import IngestClient, UnreadableVersion
@@ -41,7 +41,7 @@ assert sys.platform == "linux"
 _STALL_S_MAX: Final = 60.0
 _READS_MAX: Final = 8
 _POLL_S: Final = 0.2
-_DEEP_COMPARISON: Final = Options(verify=True, deep=True, recheck=True, minio_policies=True)
+_DEEP_COMPARISON: Final = Options(verify=True, deep=True, minio_policies=True)
 _ONLY_COPY: Final = "MinIO's files may be the only copy, so nothing was deleted"
 
 
@@ -172,7 +172,8 @@ def compare_with_store(
             if loss.problem is None or loss.problem.key is None:
                 yield loss.describe()
         for difference in objects.differences:
-            yield f"{difference.bucket}, {difference.aspect}: {difference.message}"
+            if difference.aspect != "public_access_block":  # MinIO's files have no such setting.
+                yield f"{difference.bucket}, {difference.aspect}: {difference.message}"
         for kind, counts in settings.identities.items():
             if counts.created:
                 yield f"SOS lacks {counts.created:,} of MinIO's {kind.replace('_', ' ')} entries"

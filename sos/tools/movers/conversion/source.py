@@ -20,12 +20,12 @@ from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume, is_drive
 from sos.net.address import Address
 from sos.tools.movers.conversion.request import Request
-from sos.tools.movers.importer.bucket import Options
 from sos.tools.movers.importer.folder_tree import FolderTree
 from sos.tools.movers.importer.listing import Unlisted
 from sos.tools.movers.importer.local_store import LocalStore
 from sos.tools.movers.importer.local_tree import DriveTree, LocalVersion, Tree
 from sos.tools.movers.importer.minio_system import SystemFiles, read_settings
+from sos.tools.movers.importer.options import REPLACEABLE, Options
 from sos.tools.movers.importer.report import Report
 from sos.tools.movers.importer.run import run_import
 from sos.tools.transfer.bulk_client import BulkClient
@@ -33,7 +33,13 @@ from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 
 IMPORT_OPTIONS: Final = Options(
-    account="root", identities=True, minio_policies=True, event_rules=True, drops_leading_slash=True
+    account="root",
+    identities=True,
+    minio_policies=True,
+    event_rules=True,
+    drops_leading_slash=True,
+    # No client has used the store yet, so its settings come from an interrupted conversion.
+    replace=REPLACEABLE,
 )
 
 

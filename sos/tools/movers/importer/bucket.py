@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import closing
 from dataclasses import dataclass, replace
-from itertools import islice
-from pathlib import Path
 from typing import Final, Protocol, assert_never
 
 from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE, Pause, Resumption
@@ -14,34 +12,40 @@ from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBuc
 from sos.admin.operations.declaration import NoArguments, Operation
 from sos.admin.operations.webhooks import LIST_WEBHOOKS
 from sos.base import failpoints
-from sos.base.concurrency import for_each
 from sos.base.errors import SosError
 from sos.base.names.kms_key import KmsKey
-from sos.base.values import value
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.model import BucketSetting, Versioning
 from sos.s3.protection.comparison import compare
-from sos.service.ingest.messages import CHANGES_MAX, BucketInfo, NewBucket, Outcome, Setting
+from sos.service.ingest.messages import BucketInfo, NewBucket, Outcome, Setting
 from sos.shared.differences import Consequence
 from sos.shared.leading_slash import DROP
 from sos.tools.movers.importer.comparison import Comparison
-from sos.tools.movers.importer.copier import VersionImport, kind_of
+from sos.tools.movers.importer.copier import VersionImport
+from sos.tools.movers.importer.deletions import apply_deletions, count_deletions
 from sos.tools.movers.importer.inventory import Inventory, State
 from sos.tools.movers.importer.kms import KmsMapping
-from sos.tools.movers.importer.listing import is_outage
 from sos.tools.movers.importer.minio_events import carried_rules
-from sos.tools.movers.importer.protection import SourceProtection, describe_protection
+from sos.tools.movers.importer.options import OBJECT_ACLS, Options
+from sos.tools.movers.importer.protection import (
+    SourceProtection,
+    describe_protection,
+    uses_tags,
+    with_minio_block,
+)
+from sos.tools.movers.importer.public_grants import withhold_unserved
 from sos.tools.movers.importer.report import SETTING_REMEDY, BucketReport, Kind, Report
+from sos.tools.movers.importer.review import Review
+from sos.tools.movers.importer.s3_bucket import S3Bucket
 from sos.tools.movers.importer.scan import Scan
 from sos.tools.movers.importer.settings import SourceSettings, report_event_rules
-from sos.tools.movers.importer.settings_import import SettingsImport
+from sos.tools.movers.importer.settings_import import store_settings
 from sos.tools.movers.importer.source import SourceBucket, SourceStore
 from sos.tools.movers.importer.version_map import VersionMap
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.protection_writer import ProtectionWriter
-from sos.tools.transfer.s3_replies import S3ClientError
 from sos.tools.transfer.settings_order import LateStep, SettingsOrder
 
 
@@ -62,29 +66,6 @@ _OBSTACLES: Final = {
         " has, delete the key's versions in SOS and import again",
     ),
 }
-
-
-@value()
-class Options:
-    """The flags of `sos import`. Without ``buckets``, all buckets of the source are imported."""
-
-    buckets: tuple[str, ...] = ()
-    account: str | None = None
-    allow_empty: bool = False
-    allow_namesakes: bool = False
-    decrypt: bool = False
-    delete: bool = False
-    dry_run: bool = False
-    identities: bool = False
-    recheck: bool = False
-    verify: bool = False
-    deep: bool = False
-    parallel: int = 32
-    minio_policies: bool = False
-    event_rules: bool = False  # No flag: only the conversion of a MinIO volume sets it.
-    skip_unreadable: bool = False
-    drops_leading_slash: bool = False
-    version_map: Path | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,6 +91,7 @@ class BucketImport:
         self._name = name
         self._created_ms = created_ms
         self._report = report
+        self.is_held_back = False  # The bucket in SOS is more open, so the run has not changed it.
 
     async def run(self) -> None:
         """Raises: SosError or sqlite3.Error if the import of the bucket cannot continue."""
@@ -128,11 +110,19 @@ class BucketImport:
         )
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=before is not None)
-            count, size_bytes = await self._plan(inventory)
-            if not options.dry_run:
-                source.may_be_public = await self._prepare(
-                    order, source.settings, protection, before, scan
-                )
+            review = self._review(source, protection, inventory)
+            if before and (obstacle := await review.find_obstacle(before)):
+                verb = "would be" if options.dry_run else "was"
+                self._report.problem(Kind.BUCKET, f"nothing {verb} copied, because {obstacle}")
+                self.is_held_back = True
+                return
+            compares_tags = await self._compares_tags(protection.description, exists=bool(before))
+            revises = compares_tags or source.settings.has_lock
+            count, size_bytes = await self._plan(inventory, revises=revises)
+            if options.dry_run:
+                await review.predict(before, job.owner)
+            else:
+                await self._prepare(order, review, before, scan)
             copier = VersionImport(
                 source,
                 job.ingest,
@@ -140,7 +130,7 @@ class BucketImport:
                 self._report,
                 job.meter,
                 parallel=options.parallel,
-                recheck=options.recheck,
+                compares_tags=compares_tags,
                 dry_run=options.dry_run,
                 skips_unreadable=options.skip_unreadable,
             )
@@ -152,7 +142,7 @@ class BucketImport:
             if options.dry_run:
                 return
             # Lifecycle rules are still paused, so they cannot remove what is compared.
-            is_confirmed = await self._compare(source, scan)
+            is_confirmed = await self._compare(source, protection, scan)
             # A run that stops during the comparison is repeated, and may then have more to copy.
             # A quota from this run could refuse that copy, because no later run changes it.
             await self._finish_settings(order, protection.description, event_rules, inventory)
@@ -174,7 +164,7 @@ class BucketImport:
             source, protection = await self._open_source(BucketReport(settings, self._name))
         for difference in settings.differences:
             self._report.differs(difference.aspect, difference.consequence, difference.message)
-        await self._compare(source, None)
+        await self._compare(source, protection, None)
         if (await self._job.ingest.find_bucket(self._name)).bucket is not None:
             await self._compare_protection(source, protection.description)
 
@@ -188,9 +178,39 @@ class BucketImport:
         source = store.bucket(self._name, settings, self._report, keeps_encryption=keeps_encryption)
         source.keeps_redirects = self._job.keeps_redirects
         source.kms = KmsMapping(self._job.kms_key, self._report)
-        return source, describe_protection(
-            self._name, settings, described, report, minio_policies=self._job.options.minio_policies
+        options = self._job.options
+        adding_command = options.command_for(self._name, ["policy"], allows_more_open=True)
+        protection = describe_protection(
+            self._name,
+            settings,
+            described,
+            report,
+            minio_policies=options.minio_policies,
+            adding_command="" if options.allow_more_open else adding_command,
         )
+        if isinstance(source, S3Bucket) and not options.allow_more_open:
+            description = await withhold_unserved(source, protection.description, options, report)
+            protection = protection._replace(description=description)
+        return source, protection
+
+    async def _compares_tags(self, original: BucketProtection, *, exists: bool) -> bool:
+        """Whether the run compares the tags of the versions that were copied before."""
+        job = self._job
+        if not exists:
+            return False
+        return (
+            job.options.recheck
+            or job.options.deep
+            or uses_tags(original)
+            or uses_tags(await job.ingest.protection(self._name))
+            or await job.ingest.has_tag_conditions()
+        )
+
+    def _review(
+        self, source: SourceBucket, protection: SourceProtection, inventory: Inventory
+    ) -> Review:
+        job = self._job
+        return Review(source, protection, inventory, job.ingest, job.options, self._report)
 
     async def _finish_settings(
         self,
@@ -257,7 +277,7 @@ class BucketImport:
         source.kms.report_settings(copy)
         if self._job.options.drops_leading_slash or source.settings.is_minio:
             original = replace(original, unknown=(*original.unknown, "leading_slash"))
-        for difference in compare(original, copy):
+        for difference in compare(with_minio_block(original, copy, source.settings), copy):
             differs(difference.aspect, difference.consequence, difference.message)
         is_running = BucketSetting.LIFECYCLE in copy.documents and not copy.is_lifecycle_paused
         if is_running and source.settings.is_sos and "lifecycle_pause" in original.unknown:
@@ -284,16 +304,20 @@ class BucketImport:
         scan = Scan(source, inventory, self._report, job.meter, parallel=parallel, earlier=earlier)
         await scan.run()
         if has_target:
-            async for listed in job.ingest.list_versions(self._name):
+            with_acls = earlier is None and await job.ingest.lists_acls(self._name)
+            async for listed in job.ingest.list_versions(self._name, with_acls=with_acls):
                 inventory.add_target(listed)
                 job.meter.advance(count=1)
         return scan
 
-    async def _compare(self, source: SourceBucket, earlier: Scan | None) -> bool:
+    async def _compare(
+        self, source: SourceBucket, protection: SourceProtection, earlier: Scan | None
+    ) -> bool:
         """List and compare both sides. Return False if that adds a problem to the report."""
         job = self._job
         options = self._job.options
-        has_target = (await job.ingest.find_bucket(self._name)).bucket is not None
+        target = (await job.ingest.find_bucket(self._name)).bucket
+        has_target = target is not None
         if not has_target:
             self._report.problem(Kind.MISSING, "SOS lacks the bucket")
         comparison = Comparison(
@@ -303,17 +327,21 @@ class BucketImport:
             job.meter,
             imported=None if earlier is None else earlier.inventory,
             compares_bytes=options.deep,
-            compares_attributes=options.verify and options.recheck,
+            compares_tags=options.verify
+            and await self._compares_tags(protection.description, exists=has_target),
         )
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=has_target, earlier=earlier)
+            review = self._review(source, protection, inventory)
+            if options.verify and target and (cause := await review.find_obstacle(target)):
+                self._report.note(f"an import would copy nothing, because {cause}")
             pairs = inventory.pairs()
             await comparison.run(scan, pairs, options.parallel)
             if job.version_map is not None:
                 await job.version_map.add(self._name, pairs)
         return has_target and scan.is_complete and not comparison.has_new_problems
 
-    async def _plan(self, inventory: Inventory) -> tuple[int, int]:
+    async def _plan(self, inventory: Inventory, *, revises: bool) -> tuple[int, int]:
         """Mark the keys that need work, and return the number of versions and bytes to do."""
         options = self._job.options
         counts = self._report.counts
@@ -323,7 +351,7 @@ class BucketImport:
             for version, state, listed in inventory.history(key):
                 if state is State.PRESENT:
                     counts.unchanged += 1
-                    count += options.recheck and listed is not None and not version.is_marker
+                    count += revises and listed is not None and not version.is_marker
                 elif state is not State.MISSING:
                     self._report.problem(*_OBSTACLES[state], key, version.version_id)
                     inventory.mark_reported(key, version.version_id)
@@ -345,13 +373,15 @@ class BucketImport:
     async def _prepare(
         self,
         order: SettingsOrder,
-        settings: SourceSettings,
-        protection: SourceProtection,
+        review: Review,
         before: BucketInfo | None,
         scan: Scan,
-    ) -> bool:
-        """Create and configure the bucket. Return whether public ACLs may be stored."""
+    ) -> None:
+        """Create and configure the bucket."""
         job = self._job
+        source = review.source
+        protection = review.protection
+        settings = source.settings
         versioning = settings.versioning or Versioning.NEVER
         if versioning is Versioning.NEVER and scan.is_versioned:
             versioning = Versioning.ENABLED
@@ -390,19 +420,18 @@ class BucketImport:
                 "its lifecycle rules are paused as at the source, until"
                 f" `sos lifecycle resume {self._name}`"
             )
-        return await SettingsImport(
-            ingest=job.ingest,
-            order=order,
-            writer=writer,
-            source=settings,
-            protection=protection,
-            before=before,
-            present=await job.ingest.protection(self._name),
-            report=self._report,
-            has_client_objects=scan.inventory.has_client_objects,
-            keeps_encryption=not job.options.decrypt,
-            allows_namesakes=job.options.allow_namesakes,
-        ).run()
+        plan = await review.plan(await job.ingest.protection(self._name), before)
+        if plan.obstacles() and not job.options.allow_more_open:
+            raise SosError("its settings in SOS are more open than the source's: import again")
+        plan.report_to(self._report)
+        replaces_acls = OBJECT_ACLS in job.options.replace
+        if replaces_acls:  # This comes first, because the settings may give the ACLs an effect.
+            await review.acls.find_more_open(may_be_public=plan.allows_acls, replaces=True)
+        source.may_be_public = await store_settings(
+            job.ingest, self._name, plan, order, settings, self._report
+        )
+        if replaces_acls and job.options.allow_more_open and source.may_be_public:
+            await review.acls.add_withheld()
 
     async def _delete(self, source: SourceBucket, scan: Scan) -> None:
         """Count the versions that the source has deleted, and delete their copies on request."""
@@ -420,74 +449,3 @@ class BucketImport:
             await apply_deletions(
                 source, job.ingest, inventory, self._report, job.meter, job.options.parallel
             )
-
-
-# --- versions that the source has deleted ---------------------------------------------------------
-async def apply_deletions(
-    source: SourceBucket,
-    ingest: IngestClient,
-    inventory: Inventory,
-    report: BucketReport,
-    meter: Meter,
-    parallel: int,
-) -> None:
-    """Delete the surplus versions, after the source has confirmed each key's absence."""
-
-    async def delete(key: str) -> None:
-        if not _surplus_count(inventory, key) or not await _confirm_deletion(
-            source, inventory, key, report
-        ):
-            return
-        surplus = inventory.surplus(key)
-        while versions := list(islice(surplus, CHANGES_MAX)):
-            for outcome in await ingest.delete(source.name, versions):
-                if outcome.is_ok:
-                    report.counts.deleted += 1
-                else:
-                    message = f"a version that the source deleted was kept: {outcome.reason}"
-                    report.problem(kind_of(outcome), message, key)
-            meter.advance(count=len(versions))
-
-    await for_each(inventory.target_keys(), delete, parallel)
-
-
-async def count_deletions(inventory: Inventory) -> int:
-    """Return the number of imported versions that the source's listing lacks."""
-    count = 0
-    for at, key in enumerate(inventory.target_keys()):
-        count += _surplus_count(inventory, key)
-        if at % 1000 == 0:
-            await asyncio.sleep(0)  # Lets Ctrl-C through.
-    return count
-
-
-def _surplus_count(inventory: Inventory, key: str) -> int:
-    return sum(1 for _ in inventory.surplus(key))
-
-
-async def _confirm_deletion(
-    source: SourceBucket, inventory: Inventory, key: str, report: BucketReport
-) -> bool:
-    """Ask the source about one key again, and return whether its surplus versions are gone.
-
-    A paged listing can skip entries, so a version's absence from it is not enough to delete the
-    copy. If the second request fails or shows a skipped version, the whole key is kept.
-    """
-    count = _surplus_count(inventory, key)
-    is_listed = False
-    try:
-        async for version in source.versions_of(key):
-            inventory.confirm(version)
-            is_listed = True
-        has_found_version = _surplus_count(inventory, key) < count
-        was_skipped = has_found_version or (not is_listed and await source.exists(key))
-    except S3ClientError as error:
-        if is_outage(error):
-            raise
-        report.problem(
-            Kind.UNREADABLE, f"cannot confirm its deletion, so it was kept: {error}", key
-        )
-        return False
-    if was_skipped:
-        report.problem(Kind.LISTING, "the source has versions that its listing omitted", key)
-    return not was_skipped

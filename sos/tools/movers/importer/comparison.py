@@ -7,7 +7,6 @@ import hashlib
 from typing import Final
 
 from sos.base.concurrency import for_each
-from sos.catalog.schema.model import ObjectLock
 from sos.service.ingest.messages import ListedVersion
 from sos.tools.movers.importer.inventory import Inventory
 from sos.tools.movers.importer.listing import SourceVersion, is_outage
@@ -38,7 +37,7 @@ class Comparison:
         *,
         imported: Inventory | None,
         compares_bytes: bool,
-        compares_attributes: bool,
+        compares_tags: bool,
     ) -> None:
         self.has_new_problems = False
         self._source = source
@@ -47,7 +46,7 @@ class Comparison:
         self._meter = meter
         self._imported = imported
         self._compares_bytes = compares_bytes
-        self._compares_attributes = compares_attributes
+        self._compares_tags = compares_tags
         self._counts = ComparisonCounts()
         self._changed = Sample()  # The versions that the source has changed during the import.
         self._bodies = asyncio.Semaphore(_BODIES_MAX)
@@ -169,12 +168,12 @@ class Comparison:
 
     async def _compare_attributes(self, version: SourceVersion, copy: ListedVersion) -> str:
         """Describe how the tags or locks differ, or return ""."""
-        if not self._compares_attributes:
+        if self._imported is not None:  # The import has just compared and carried them.
             return ""
-        tags = await self._source.tags(version)
+        tags = await self._source.tags(version) if self._compares_tags else None
         if tags is not None and sorted(tags) != sorted(copy.tags):
             return "the tags differ"
-        if await self._source.lock(version) not in (None, copy.lock or ObjectLock()):
+        if await self._source.changed_lock(version, copy) is not None:
             return "the retention or legal hold differs"
         return ""
 

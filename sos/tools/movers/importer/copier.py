@@ -12,7 +12,6 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import SosError
-from sos.catalog.schema.model import ObjectLock
 from sos.s3.errors import S3Error
 from sos.service.ingest.messages import (
     WHOLE_BYTES_MAX,
@@ -76,7 +75,7 @@ class VersionImport:
         meter: Meter,
         *,
         parallel: int,
-        recheck: bool,
+        compares_tags: bool,
         dry_run: bool,
         skips_unreadable: bool,
     ) -> None:
@@ -86,7 +85,8 @@ class VersionImport:
         self._inventory = inventory
         self._report = report
         self._meter = meter
-        self._recheck = recheck
+        self._compares_tags = compares_tags
+        self._revises = compares_tags or source.settings.has_lock
         self._dry_run = dry_run
         self._if_unreadable = Result.SKIPPED if skips_unreadable else Result.FAILED
         self._requests = asyncio.Semaphore(parallel)
@@ -117,7 +117,7 @@ class VersionImport:
                     self._meter.advance(version.size_bytes)
             elif step.state is State.MISSING and version.is_archived:
                 await self._check_restored(version)
-            elif self._recheck and not version.is_marker and (copy := step.copy):
+            elif self._revises and not version.is_marker and (copy := step.copy):
                 await self._revise(version, copy)
             else:
                 continue
@@ -261,10 +261,12 @@ class VersionImport:
         """Give a copy the tags and the lock that its version has now."""
         try:
             async with self._requests:
-                tags = await self._source.tags(version)
-                lock = await self._source.lock(version)
+                tags = await self._source.tags(version) if self._compares_tags else None
+                lock = await self._source.changed_lock(version, copy)
         except S3ClientError as error:
-            await self._report_unreadable(version, error)
+            # Lifecycle rules must not act on a tag or a missing lock that may be outdated.
+            if await self._report_unreadable(version, error):
+                self.is_complete = False
             return
         self._outages = 0
         target = ImportedVersion(key=copy.key, version=copy.version, origin=version.origin)
@@ -272,7 +274,7 @@ class VersionImport:
         changes = []
         if tags is not None and sorted(tags) != sorted(copy.tags):
             changes.append(("tags", copy.has_client_tags, Revision(target=target, tags=tags)))
-        if lock is not None and lock != (copy.lock or ObjectLock()):
+        if lock is not None:
             changes.append(("lock", copy.has_client_lock, Revision(target=target, lock=lock)))
         is_updated = False
         for name, is_clients, revision in changes:

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from sos.s3.access.acl import is_public
 from sos.s3.protocol.version_ids import NULL_ID
 from sos.service.ingest.messages import (
     ImportedVersion,
@@ -115,6 +116,8 @@ class Inventory:
         self._database = sqlite3.connect("")  # SQLite deletes this file when it is closed.
         self._database.executescript(_SCHEMA)
         self.has_client_objects = False
+        self.has_imported_objects = False
+        self.has_public_acls = False  # Among the imported versions.
 
     def close(self) -> None:
         self._database.close()
@@ -134,6 +137,8 @@ class Inventory:
         """Add a version of the cluster. A restored version counts as written by a client."""
         origin = None if listed.origin is None or is_from_backup(listed.origin) else listed.origin
         self.has_client_objects |= origin is None and not listed.is_marker
+        self.has_imported_objects |= origin is not None
+        self.has_public_acls |= origin is not None and is_public(listed.acl)
         content = (listed.is_marker, listed.etag, listed.size_bytes, listed.modified_ms)
         self._database.execute(
             "INSERT INTO target VALUES (?, ?, ?, ?, ?, ?, ?, ?, NULL)",

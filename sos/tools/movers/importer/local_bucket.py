@@ -151,9 +151,6 @@ class LocalBucket(SourceBucket):
     async def _lock_headers(self, version: SourceVersion) -> Mapping[str, str]:
         return (await _in_thread(lambda: self._find(version))).headers
 
-    async def _acl(self, version: SourceVersion) -> str:
-        return ""
-
     def _read_history(self, key: str) -> dict[str, LocalVersion]:
         return {
             version.listed.version_id: version for version in self._tree.versions(self.name, key)

@@ -1,7 +1,7 @@
 """Carries a bucket policy over from MinIO, which applies it only to anonymous callers. Pure.
 
-SOS applies a bucket policy to every caller. An import either reports whom that affects, or limits
-the statements to anonymous callers.
+SOS applies a bucket policy to every caller. An import therefore limits the Allows to anonymous
+callers. It either limits the Denies too, or reports whom they affect.
 """
 
 from __future__ import annotations
@@ -24,10 +24,13 @@ from sos.shared.differences import Consequence
 from sos.tools.movers.importer.policy import readable_policy
 
 _REMEDY: Final = (
-    "MinIO applies a bucket policy only to anonymous callers. For the same effect, delete the"
-    " policy in SOS and import again with --minio-policies."
+    "MinIO applies a bucket policy only to anonymous callers. For the same effect, import"
+    " again with --minio-policies --replace policy."
 )
 _PUBLIC: Final = "every user may also do what its policy allows anonymous callers, unlike in MinIO"
+_WITHHELD: Final = (
+    "as in MinIO, the Allows of its policy apply only to anonymous callers. To extend them to users"
+)
 _LIMITED: Final = (
     f"its policy has a new condition on {CALLER_TYPE}, and applies only to anonymous callers:"
     " storing it again keeps that, unless it has a new Deny or names a user"
@@ -40,8 +43,14 @@ class Translation(NamedTuple):
     differences: list[tuple[Consequence, str]]
 
 
-def translate_policy(data: bytes, bucket: str, *, is_anonymous_only: bool) -> Translation:
-    """Return the input for ``readable_policy``, which reports the parts that are invalid."""
+def translate_policy(
+    data: bytes, bucket: str, *, is_anonymous_only: bool, adding_command: str = ""
+) -> Translation:
+    """Return the input for ``readable_policy``, which reports the parts that are invalid.
+
+    With ``adding_command``, the Allows are limited to anonymous callers, and a note names that
+    command as the way to extend them to users.
+    """
     ignored: list[str] = []
     try:
         document = load_policy_json(data)
@@ -53,6 +62,7 @@ def translate_policy(data: bytes, bucket: str, *, is_anonymous_only: bool) -> Tr
         return Translation(data, [], [])
     notes = []
     differences = []
+    has_allow = any(row["Effect"] == "Allow" for row in rows)
     if is_anonymous_only:
         ignored += [f"the {r['Effect']} for {_whom(r)}" for r in rows if not is_for_everyone(r)]
         rows = [row | {"Principal": {"AWS": ["*"]}} for row in rows if is_for_everyone(row)]
@@ -62,6 +72,12 @@ def translate_policy(data: bytes, bucket: str, *, is_anonymous_only: bool) -> Tr
     elif is_anonymous_only:
         rows = [for_anonymous(row) for row in rows]
         notes.append(_LIMITED)
+    elif adding_command and has_allow:
+        denies = [row for row in rows if row["Effect"] != "Allow"]
+        allows = [row for row in rows if row["Effect"] == "Allow" and is_for_everyone(row)]
+        rows = [*map(for_anonymous, allows), *denies]
+        differences = [_difference(row) for row in denies]
+        notes.append(f"{_WITHHELD}: {adding_command}")
     else:
         differences = [_difference(row) for row in rows]
     if ignored:

@@ -8,10 +8,14 @@ from typing import Final, NamedTuple
 from sos.base.errors import SosError
 from sos.base.packing import PackingError
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.lifecycle import unpack_rules
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
+from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX
+from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of, pack_block
 from sos.s3.errors import S3Error
 from sos.s3.handlers.bucket_config import stored_setting
+from sos.s3.protection.named_policy import NamedPolicy
 from sos.shared.differences import Consequence
 from sos.tools.movers.importer.acls import stored_acl
 from sos.tools.movers.importer.minio_policy import translate_policy
@@ -36,10 +40,12 @@ def describe_protection(
     report: BucketReport,
     *,
     minio_policies: bool,
+    adding_command: str,
 ) -> SourceProtection:
     """Describe the source's bucket, and report what the description omits. Raises: SosError.
 
-    ``described`` is the source's own description, if the source is SOS.
+    ``described`` is the source's own description, if the source is SOS. ``adding_command``
+    adds what a policy from MinIO would allow only in SOS. If it is empty, this run does that.
     """
     if minio_policies and source.is_sos:
         raise SosError("the source is SOS and not MinIO: leave out --minio-policies")
@@ -60,7 +66,10 @@ def describe_protection(
             try:
                 data = source.documents[setting]
                 documents[setting] = stored_setting(setting, data, bucket, is_stored=False)
-            except S3Error, ValueError:
+            except (S3Error, ValueError) as error:
+                report.refused_setting(
+                    aspect, error.message if isinstance(error, S3Error) else str(error)
+                )
                 unknown.add(aspect.name)
                 report.differs(aspect.name, aspect.if_missing, "SOS refuses the source's document.")
         elif source.needs_removal_of(setting):
@@ -77,7 +86,7 @@ def describe_protection(
     policy = source.documents.get(BucketSetting.POLICY)
     if policy and (source.is_minio or minio_policies):
         policy, notes, differences = translate_policy(
-            policy, bucket, is_anonymous_only=minio_policies
+            policy, bucket, is_anonymous_only=minio_policies, adding_command=adding_command
         )
         for note in notes:
             report.note(note)
@@ -95,6 +104,38 @@ def describe_protection(
     newer = set(base.settings) - set(base.with_documents(base.documents).settings)
     settings = (*description.settings, *sorted(newer))
     return SourceProtection(replace(description, settings=settings), lacks_deny)
+
+
+def with_minio_block(
+    original: BucketProtection, copy: BucketProtection, source: SourceSettings
+) -> BucketProtection:
+    """Give a bucket of MinIO the block with which ``copy`` would behave like it.
+
+    MinIO has no such setting. It ignores every ACL, and applies every policy.
+    """
+    setting = BucketSetting.PUBLIC_ACCESS_BLOCK
+    if not source.is_minio or setting in source.documents:
+        return original
+    stored = copy.documents.get(setting)
+    block = block_of(stored)
+    if ownership_of(copy.documents.get(BucketSetting.OWNERSHIP)) is not Ownership.ENFORCED:
+        block = block._replace(ignore_acls=True)
+    if BucketSetting.POLICY in source.documents:
+        block = block._replace(block_policy=False, restrict=False)
+    document = stored if block == block_of(stored) else pack_block(block)
+    unknown = tuple(name for name in original.unknown if name != SETTINGS[setting].name)
+    return replace(
+        original.with_documents(original.documents | {setting: document}), unknown=unknown
+    )
+
+
+def uses_tags(protection: BucketProtection) -> bool:
+    """Whether a lifecycle rule or the policy of the bucket depends on the tags of objects."""
+    documents = protection.documents
+    rules = documents.get(BucketSetting.LIFECYCLE)
+    if rules and any(rule.tags for rule in unpack_rules(rules)):
+        return True
+    return EXISTING_TAG_PREFIX in str(NamedPolicy(protection).rows).lower()
 
 
 async def ask_sos(client: S3Client, bucket: str, report: BucketReport) -> BucketProtection | None:

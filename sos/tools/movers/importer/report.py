@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from sos.base.errors import SosError
 from sos.base.text.units import format_count
+from sos.catalog.schema.buckets.bucket_aspects import Aspect
 from sos.shared.differences import Consequence, ProtectionDifference
 from sos.tools.movers.importer.pairs import Pair
 
@@ -188,6 +189,11 @@ class BucketReport:
         """Report a setting that was not stored, or the ``part`` that one difference describes."""
         self.problem(Kind.SETTING, message)
         self._report.lost_settings.add((self._bucket, aspect, part))
+
+    def refused_setting(self, aspect: Aspect, cause: str) -> None:
+        """Report a document that SOS does not accept."""
+        message = f"no part of the {aspect.selector} configuration was stored"
+        self.lost_setting(aspect.name, f"{message}: {cause.removesuffix('.')}; {SETTING_REMEDY}")
 
     def problem_once(self, kind: Kind, message: str) -> None:
         """Report a problem that many objects of the bucket share."""

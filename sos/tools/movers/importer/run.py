@@ -17,12 +17,13 @@ from sos.base.errors import SosError, StartRefused
 from sos.base.features import LEVEL_TEAMS
 from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
 from sos.net.address import Address
-from sos.tools.movers.importer.bucket import BucketImport, Job, Options
+from sos.tools.movers.importer.bucket import BucketImport, Job
 from sos.tools.movers.importer.copier import SourceDown
 from sos.tools.movers.importer.folder_tree import FolderTree
 from sos.tools.movers.importer.listing import SourceBuckets
 from sos.tools.movers.importer.local_store import LocalStore
 from sos.tools.movers.importer.minio_identities import IdentityImport, import_quota
+from sos.tools.movers.importer.options import Options
 from sos.tools.movers.importer.report import BucketReport, Kind, Problem, Report, Sample
 from sos.tools.movers.importer.source import SourceStore
 from sos.tools.movers.importer.version_map import VersionMap
@@ -223,8 +224,9 @@ async def _import_buckets(job: Job, found: SourceBuckets, report: Report) -> Non
             part.problem(Kind.BUCKET, f"not {done}, because {_name_refusal(job, name)}")
             continue
         try:
-            await BucketImport(job, name, found.created_ms.get(name), part).run()
-            if job.options.identities:
+            bucket = BucketImport(job, name, found.created_ms.get(name), part)
+            await bucket.run()
+            if job.options.identities and not bucket.is_held_back:
                 await import_quota(job, name, report)
         except SosError as error:
             part.problem(Kind.BUCKET, f"the {work} of the bucket did not finish: {error}")

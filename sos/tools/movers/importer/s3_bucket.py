@@ -16,7 +16,7 @@ from sos.catalog.schema.fields import Tags
 from sos.catalog.schema.model import Versioning
 from sos.service.ingest.messages import NewVersion
 from sos.shared.differences import Consequence
-from sos.tools.movers.importer.acls import translate_acl
+from sos.tools.movers.importer.acls import TranslatedAcl, translate_acl
 from sos.tools.movers.importer.digests import (
     Contradiction,
     Digests,
@@ -44,6 +44,7 @@ _NO_LOCK_CODES: Final = (
     "NoSuchObjectLegalHold",
     "ObjectLockConfigurationNotFoundError",
 )
+_LOCK_SELECTORS: Final = ("retention", "legal-hold")
 _KEY_PAGE_SIZE: Final = 100
 
 
@@ -65,6 +66,9 @@ class S3Bucket(SourceBucket):
         self._client = client
         self._owner_id = settings.owner_id
         self._has_checked_permissions = False
+        self._hides_locks = False
+        # If this message is set, a public ACL is copied only if an anonymous request confirms it.
+        self.unconfirmed_acls = ""
 
     # --- listings ---------------------------------------------------------------------------------
     def version_pages(self, page_size: int) -> AsyncGenerator[Page]:
@@ -215,24 +219,48 @@ class S3Bucket(SourceBucket):
         reply = await self._client.request("HEAD", self.name, version.key, query=query)
         return merge_headers(reply.raw_headers)
 
-    async def _acl(self, version: SourceVersion) -> str:
+    async def shows_lock(self, version: SourceVersion) -> bool:
+        for selector in _LOCK_SELECTORS:
+            await self._subresource(version, selector)
+        return not self._hides_locks
+
+    async def acl(self, version: SourceVersion, *, may_be_public: bool) -> TranslatedAcl:
         reply = None if self.settings.acl is None else await self._subresource(version, "acl")
+        acl = self._translated(reply, may_be_public=may_be_public)
+        must_confirm = acl.canned and self.unconfirmed_acls
+        if must_confirm and not await self.serves_anonymously(version.key, *self._query(version)):
+            self._report.differs("object_acls", Consequence.STRICTER, self.unconfirmed_acls)
+            return acl._replace(canned="")
+        return acl
+
+    async def may_have_public_acl(self, key: str) -> bool:
+        """Whether an ACL could be what makes the key's current version public."""
+        if self.settings.acl is None:
+            return "acl" in self.settings.unreadable
+        try:
+            reply = await self._client.request("GET", self.name, key, query=[("acl", "")])
+        except S3Refused as error:
+            return not is_unsupported(error)
+        return bool(self._translated(reply, may_be_public=True).canned)
+
+    def _translated(self, reply: Reply | None, *, may_be_public: bool) -> TranslatedAcl:
         if reply is None:
-            return ""
+            return TranslatedAcl("", "")
         document = reply.xml("AccessControlPolicy")
-        acl = translate_acl(document, self._owner_id, may_be_public=self.may_be_public)
-        if acl.lost:
-            message = f"these grants were not stored: {acl.lost}"
-            self._report.problem(Kind.ACL, message, version.key, version.version_id)
-            self._report.differs("object_acls", Consequence.STRICTER, "Some grants are missing.")
-        return acl.canned
+        return translate_acl(document, self._owner_id, may_be_public=may_be_public)
+
+    async def serves_anonymously(self, key: str, *query: tuple[str, str]) -> bool:
+        return await self._client.is_public("HEAD", self.name, key, query)
+
+    async def lists_anonymously(self) -> bool:
+        return await self._client.is_public("GET", self.name, "", [("max-keys", "1")])
 
     async def _check_permissions(self, version: SourceVersion) -> None:
         """Ask once for the attributes that a GET silently omits if the keys may not read them."""
         if self._has_checked_permissions:
             return
         self._has_checked_permissions = True
-        for selector in ("tagging", *(("retention", "legal-hold") * self.settings.has_lock)):
+        for selector in ("tagging", *(_LOCK_SELECTORS * self.settings.has_lock)):
             await self._subresource(version, selector)
 
     async def _subresource(self, version: SourceVersion, selector: str) -> Reply | None:
@@ -244,7 +272,8 @@ class S3Bucket(SourceBucket):
             if error.code == "AccessDenied":
                 message = f"the source's keys may not read the {selector} of some or all objects"
                 self._report.problem_once(Kind.ATTRIBUTE, message)
-                if selector in ("retention", "legal-hold"):
+                if selector in _LOCK_SELECTORS:
+                    self._hides_locks = True
                     lost = "The source's keys may not read the locks of objects."
                     self._report.differs("object_locks", Consequence.MORE_DELETABLE, lost)
             elif not is_unsupported(error) and error.code not in _NO_LOCK_CODES:

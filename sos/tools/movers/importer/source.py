@@ -20,7 +20,9 @@ from sos.s3.protocol.metadata import (
     parse_redirect_location,
     parse_stored_headers,
 )
-from sos.service.ingest.messages import NewVersion
+from sos.service.ingest.messages import ListedVersion, NewVersion
+from sos.shared.differences import Consequence
+from sos.tools.movers.importer.acls import TranslatedAcl
 from sos.tools.movers.importer.digests import (
     ENCRYPTION_HEADER,
     Digests,
@@ -127,8 +129,21 @@ class SourceBucket(ABC):
     @abstractmethod
     async def _lock_headers(self, version: SourceVersion) -> Mapping[str, str]: ...
 
-    @abstractmethod
-    async def _acl(self, version: SourceVersion) -> str: ...
+    async def shows_lock(self, version: SourceVersion) -> bool:
+        """Whether the lock's headers are complete. A store omits what its keys may not read."""
+        return True
+
+    async def acl(self, version: SourceVersion, *, may_be_public: bool) -> TranslatedAcl:
+        """Return the canned ACL that a copy of the version may have."""
+        return TranslatedAcl("", "")
+
+    async def _acl(self, version: SourceVersion) -> str:
+        acl = await self.acl(version, may_be_public=self.may_be_public)
+        if acl.lost:
+            message = f"these grants were not stored: {acl.lost}"
+            self._report.problem(Kind.ACL, message, version.key, version.version_id)
+            self._report.differs("object_acls", Consequence.STRICTER, "Some grants are missing.")
+        return acl.canned
 
     async def describe(
         self,
@@ -175,11 +190,14 @@ class SourceBucket(ABC):
                 self._lost(version, f"the tag {tag[0]!r} was not stored: {error.message}")
         return tags
 
-    async def lock(self, version: SourceVersion) -> ObjectLock | None:
-        """Return the retention and legal hold, or None if the bucket has no object lock."""
+    async def changed_lock(self, version: SourceVersion, copy: ListedVersion) -> ObjectLock | None:
+        """Return the retention and legal hold if they differ from those of the copy."""
         if not self.settings.has_lock:
             return None
-        return self._lock(version, await self._lock_headers(version)) or ObjectLock()
+        lock = self._lock(version, await self._lock_headers(version)) or ObjectLock()
+        if lock == (copy.lock or ObjectLock()):
+            return None
+        return lock if copy.lock is None or await self.shows_lock(version) else None
 
     def _lock(self, version: SourceVersion, headers: Mapping[str, str]) -> ObjectLock | None:
         if headers.get(_EVENT_HOLD_HEADER, "").upper() not in ("", "OFF"):
