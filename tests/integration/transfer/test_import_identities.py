@@ -86,7 +86,7 @@ def reports(node, minio, tmp_path_factory):
 def rerun(node, minio, reports):
     """Import again, from an export that ``edit`` has changed."""
 
-    def rerun(edit):
+    def rerun(edit, *words):
         def through(request):
             if not request.key.endswith("export-iam"):
                 return None
@@ -97,7 +97,7 @@ def rerun(node, minio, reports):
             return with_body(answer, zipped(files))
 
         with source_proxy(minio, through) as url:
-            return import_report(node, url, minio.variables, "shop", "--identities")
+            return import_report(node, url, minio.variables, "shop", "--identities", *words)
 
     return rerun
 
@@ -245,6 +245,20 @@ def test_reply_that_is_no_complete_export_is_refused(minio, message):
         pytest.raises(SosError, match=message),
     ):
         asyncio.run(read(url))
+
+
+def test_narrowed_key_stops_the_copy_until_it_is_deactivated(node, minio, rerun):
+    def narrow(files):
+        files["svcaccts"]["reader"]["sessionPolicy"]["Statement"][0]["Effect"] = "Deny"
+
+    minio.client().put_object(Bucket="shop", Key="later", Body=b"1")
+
+    assert "--identities --replace identities" in rerun(narrow)["problems"][-1]["message"]
+
+    assert outcome(s3_client(node).head_object, Bucket="shop", Key="later") != "ok"
+    rerun(narrow, "--replace", "identities")
+    assert rerun(narrow)["comparison"]["totals"]["equal"]
+    assert rights(s3_client(node), node.s3_port, "reader") == ""
 
 
 def test_repeated_run_disables_what_minio_has_disabled(node, rerun):

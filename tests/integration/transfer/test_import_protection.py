@@ -258,19 +258,6 @@ def test_deny_of_a_user_that_stays_behind_stops_nothing(source, old, bucket, run
         assert [found["aspect"] for found in report["protection_differences"]] == ["identities"]
 
 
-def test_allow_that_depends_on_callers_tags_is_withheld(old, new, bucket, run):
-    open_bucket(old, bucket)
-    tagged = READ | {"Condition": {"StringEquals": {"aws:PrincipalTag/team": "hr"}}}
-    put_policy(old, bucket, tagged)
-
-    dry, report = run("--dry-run"), run()
-
-    assert dry["problems"] == report["problems"] != []
-    assert error_code(new.get_bucket_policy, Bucket=bucket) == "NoSuchBucketPolicy"
-    assert run_printed(report) == 0
-    assert "PrincipalTag" in new.get_bucket_policy(Bucket=bucket)["Policy"]
-
-
 # --- sources that do not show everything ----------------------------------------------------------
 class Proxied:
     """What ``source_proxy`` needs to know of a node."""
@@ -363,6 +350,21 @@ def test_bucket_that_minio_made_private_gets_no_object(minio, new, bucket, from_
     assert run_printed(report, minio.variables) == 0
     assert status("secret") == 403
     assert from_minio("--strict")["problems"] == []
+
+
+def test_allows_beside_a_lost_deny_wait_for_the_printed_command(minio, bucket, from_minio, status):
+    old = minio.client()
+    old.create_bucket(Bucket=bucket)
+    old.put_object(Bucket=bucket, Key="k", Body=b"1")
+    deny = {"Effect": "Deny", "Resource": f"arn:aws:s3:::{bucket}/${{ldap:username}}/*"}
+    put_policy(old, bucket, READ, READ | deny)
+
+    dry, report = from_minio("--dry-run"), from_minio()
+
+    assert all("Allows were withheld" in str(each["notes"]) for each in (dry, report))
+    assert status("k") == 403
+    run_printed(report, minio.variables)
+    assert status("k") == 200
 
 
 def test_empty_bucket_with_acls_ignores_public_ones(minio, new, bucket, from_minio, status):

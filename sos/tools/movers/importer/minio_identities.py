@@ -29,6 +29,7 @@ from sos.tools.movers.importer.minio_source import (
     Export,
     ServiceAccount,
 )
+from sos.tools.movers.importer.options import IDENTITIES
 from sos.tools.movers.importer.report import (
     SETTING_REMEDY,
     BucketReport,
@@ -61,6 +62,8 @@ class IdentityImport:
         self._carried_over: set[_Entry] = set()
         self._left_out: set[_Entry] = set()
         self._created_keys: list[_Entry] = []
+        # The active keys in SOS whose entry in MinIO was not carried over, as after a new Deny.
+        self.outdated_keys = Sample()
         self._is_repeated = False  # SOS already had an entry.
 
     async def run(self) -> None:
@@ -89,7 +92,7 @@ class IdentityImport:
         self._report_external("user", export.user_mappings, export.users)
         self._report_external("user", export.stsuser_mappings, ())
         self._report_external("group", export.group_mappings, export.groups)
-        await self._note_other_keys()
+        await self._review_keys()
 
     async def _import_group(self, name: str) -> None:
         policies = self._export.group_mappings.get(name, Attachment()).names
@@ -214,25 +217,41 @@ class IdentityImport:
                 f"SOS already had some of MinIO's identities, and this run {verb} more: {names}."
             )
 
-    async def _note_other_keys(self) -> None:
-        """Name the keys that only SOS has, because MinIO may have deleted them since a run."""
-        users = await self._names("ListUsers", "Users", "UserName", {})
+    async def _review_keys(self) -> None:
+        """Find the keys in SOS that MinIO may have deleted or restricted since an earlier run."""
+        users = await self._rows("ListUsers", "Users", {})
         others = Sample()
-        for owner in ({}, *({"UserName": user} for user in users)):
-            keys = await self._names("ListAccessKeys", "AccessKeyMetadata", "AccessKeyId", owner)
-            for key in keys:
+        for user in ({}, *users):
+            owner = {"UserName": user["UserName"]} if user else {}
+            for row in await self._rows("ListAccessKeys", "AccessKeyMetadata", owner):
+                key = row["AccessKeyId"]
+                is_usable = row["Status"] == "Active" and user.get("Enabled") is not False
                 if key not in self._export.users and key not in self._export.svcaccts:
                     others.add(key)
+                elif is_usable and self._left_out & {("user", key), ("service account", key)}:
+                    await self._handle_outdated(key, owner)
         if others.count:
             self._report.notes.append(
                 f"SOS keeps {others.describe('access key')} that MinIO does not have."
             )
 
-    async def _names(self, action: str, rows: str, field: str, arguments: JsonObject) -> list[str]:
+    async def _handle_outdated(self, key: str, owner: JsonObject) -> None:
+        options = self._job.options
+        if IDENTITIES not in options.replace:
+            self.outdated_keys.add(key)
+            return
+        if not options.dry_run:
+            await self._call("UpdateAccessKey", {**owner, "AccessKeyId": key, "Status": "Inactive"})
+        verb = "would be" if options.dry_run else "was"
+        self._report.notes.append(
+            f"The key {key!r} {verb} deactivated: its rights differ in MinIO."
+        )
+
+    async def _rows(self, action: str, field: str, arguments: JsonObject) -> list[JsonObject]:
         pages = [await self._call(action, arguments)]
         while marker := pages[-1].get("Marker"):
             pages.append(await self._call(action, {**arguments, "Marker": marker}))
-        return [row[field] for page in pages for row in page[rows]]
+        return [row for page in pages for row in page[field]]
 
     def _leave_out(self, entry: _Entry, reason: str) -> None:
         if entry in self._left_out:

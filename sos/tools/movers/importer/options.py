@@ -10,8 +10,13 @@ from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
 
 OBJECT_ACLS: Final = "object_acls"
+IDENTITIES: Final = "identities"
 # The values of --replace.
-REPLACEABLE: Final = (*(SETTINGS[setting].name for setting in IMPORTED_SETTINGS), OBJECT_ACLS)
+REPLACEABLE: Final = (
+    *(SETTINGS[setting].name for setting in IMPORTED_SETTINGS),
+    OBJECT_ACLS,
+    IDENTITIES,
+)
 
 
 @value()
@@ -47,7 +52,8 @@ class Options:
     ) -> str:
         """Return the command that imports one bucket, and replaces some of its settings."""
         words = [self.command] if self.has_into else [self.command, "--bucket", bucket]
-        words += [f"--replace {name}" for name in dict.fromkeys((*self.replace, *replaced))]
+        names = dict.fromkeys((*self.replace, *replaced))
+        words += [f"--replace {name}" for name in names if name != IDENTITIES]
         if allows_more_open or self.allow_more_open:
             words.append("--allow-more-open")
         return " ".join(words)

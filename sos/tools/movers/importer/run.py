@@ -91,7 +91,12 @@ async def run_import(
         if options.delete and not options.allow_empty:
             await _refuse_emptied_folders(job, found, report)
         if options.identities:
-            await _import_identities(job, found, report, root_secret)
+            outdated = await _import_identities(job, found, report, root_secret)
+            if outdated.count and not options.allow_more_open:
+                report.add(
+                    Problem(Kind.BUCKET, "", None, None, _outdated_refusal(options, outdated))
+                )
+                return
             if not report.problem_count:  # Each of MinIO's users is here, with the same secret.
                 job = replace(job, options=replace(options, allow_namesakes=True))
         await _import_buckets(job, found, report)
@@ -110,7 +115,8 @@ def _conclude(job: Job, report: Report) -> None:
 
 async def _import_identities(
     job: Job, found: SourceBuckets, report: Report, root_secret: str
-) -> None:
+) -> Sample:
+    """Return the keys that work in SOS, although MinIO's entries for them were not carried over."""
     export, source_key = await job.source.identities()
     if job.options.account is None:
         await _refuse_other_buckets(job, found)
@@ -121,6 +127,17 @@ async def _import_identities(
         report.is_unfinished = True
         message = f"the import of identities did not finish: {error}"
         report.add(Problem(Kind.IDENTITY, "", None, None, message))
+    return identities.outdated_keys
+
+
+def _outdated_refusal(options: Options, keys: Sample) -> str:
+    buckets = "".join(f" --bucket {name}" for name in options.buckets)
+    return (
+        f"no object {'would be' if options.dry_run else 'was'} copied, because"
+        f" {keys.describe('access key')} may allow more in SOS than in MinIO. --allow-more-open"
+        " accepts that, and --replace identities deactivates such keys. To correct it:"
+        f" {options.command}{buckets} --identities --replace identities"
+    )
 
 
 async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:

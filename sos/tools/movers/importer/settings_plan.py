@@ -198,6 +198,8 @@ class SettingsPlan:
         if not self.allows_acls:
             documents[_ACL] = None
         unknown = set(self.original.unknown) - {SETTINGS[setting].name for setting in assumed}
+        if self._source.is_minio or self._options.has_into:  # Neither restricts origins.
+            unknown.add("cors")
         return replace(self.original.with_documents(documents), unknown=tuple(unknown))
 
     # --- what the bucket should have --------------------------------------------------------------
@@ -241,8 +243,9 @@ class SettingsPlan:
         if policy and (self._withholds_grants or self._is_blocked(policy)):
             policy = without_allows(policy)
         # The bucket may have the same statements from an earlier run. That policy is replaced only
-        # if one of its Denies names other ids, or if --allow-namesakes may activate its grants.
-        is_outdated = lacks_a_deny(carried, self._present) or self._options.allow_namesakes
+        # if it selects other callers, or if --allow-namesakes may activate its grants.
+        is_weaker = lacks_a_deny(carried, self._present) or self.corrects(_POLICY)
+        is_outdated = is_weaker or self._options.allow_namesakes
         return old if self._has_statements(policy) and not is_outdated else policy
 
     def _has_statements(self, policy: bytes | None) -> bool:
