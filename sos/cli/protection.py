@@ -24,6 +24,11 @@ namesakes_option = click.option(
     help="Give the existing users, roles and accounts of this cluster what the bucket's policy and "
     "ACL allow to those of the same name at the original. A Deny always applies by name.",
 )
+denied_readers_option = click.option(
+    "--allow-denied-readers",
+    is_flag=True,
+    help="Continue although someone who may not read the source could read the copy.",
+)
 
 
 def report_differences(

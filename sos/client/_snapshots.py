@@ -183,11 +183,16 @@ class Snapshots:
         *,
         snapshot: str | None = None,
         keep_encryption: bool = False,
+        allow_denied_readers: bool = False,
         progress: _Progress = None,
     ) -> Task:
         """Create the bucket ``new`` from a snapshot or the present. Raises: TaskRefused."""
-        keeps = "true" if keep_encryption else None
-        arguments = {"target": new, "snapshot": snapshot, "keep-encryption": keeps}
+        arguments = {
+            "target": new,
+            "snapshot": snapshot,
+            "keep-encryption": "true" if keep_encryption else None,
+            "allow-denied-readers": "true" if allow_denied_readers else None,
+        }
         return self._run_task("ForkBucket", arguments, progress)
 
     def cancel(self, task_id: str) -> None:

@@ -319,6 +319,11 @@ class InvalidDigest(
     """Content-MD5 is not the base64 of 16 bytes."""
 
 
+class DeniedReaders(
+    S3Error, status=409, message="Someone who may not read the source could read the fork."
+): ...
+
+
 class EntityTooLarge(
     S3Error,
     status=400,

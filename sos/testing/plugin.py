@@ -158,7 +158,8 @@ def sos_fork(sos_s3: object) -> Callable[..., str]:
 
     def fork(bucket: str, *, name: str | None = None, snapshot: str | None = None) -> str:
         name = f"fork-{secrets.token_hex(8)}" if name is None else name
-        Client(sos_s3).snapshots(bucket).fork(name, snapshot=snapshot)
+        # A test's bucket holds no secrets, and its policy must not stop the fork.
+        Client(sos_s3).snapshots(bucket).fork(name, snapshot=snapshot, allow_denied_readers=True)
         return name
 
     return fork

@@ -23,7 +23,7 @@ from sos.cli.buckets.snapshot_api import SnapshotApi, command_line, connect, des
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.live_display import LiveLine
 from sos.cli.options import fail, warn
-from sos.cli.protection import report_differences, strict_option
+from sos.cli.protection import denied_readers_option, report_differences, strict_option
 from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
 from sos.cli.repetition import OneValueOption, one_value_option
 from sos.cli.target.flags import endpoint_options
@@ -301,11 +301,19 @@ def history(api: SnapshotApi, keep_s: int | None, off: bool) -> Output:
 @click.argument("new", type=NEW_BUCKET)
 @click.option("--snapshot", "name", type=SNAPSHOT, help="Fork this snapshot, not the present.")
 @_keep_encryption_option
+@denied_readers_option
 @strict_option
-def fork(api: SnapshotApi, new: str, name: str | None, keep_encryption: bool) -> Output:
+def fork(
+    api: SnapshotApi, new: str, name: str | None, keep_encryption: bool, allow_denied_readers: bool
+) -> Output:
     """Create the private, independent bucket NEW with the objects of BUCKET, copying no data."""
-    keeps = "true" if keep_encryption else None
-    task = api.run_task("fork", {"target": new, "snapshot": name, "keep-encryption": keeps})
+    arguments = {
+        "target": new,
+        "snapshot": name,
+        "keep-encryption": "true" if keep_encryption else None,
+        "allow-denied-readers": "true" if allow_denied_readers else None,
+    }
+    task = api.run_task("fork", arguments)
     source = f"the snapshot {name} of {api.bucket}" if name else api.bucket
     line = f"created {new} with {task['restored']:,} object(s) from {source}"
     return Output(task, [line], task.get("protection_differences"))

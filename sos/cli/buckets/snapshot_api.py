@@ -33,6 +33,7 @@ _USE_S3_PORT: Final = "use the S3 port of SOS 0.6.0 or later"
 _NEXT_STEPS: Final = {
     "": _USE_S3_PORT,  # The reply is not an S3 error, as from the admin port.
     "NotImplemented": "every node must run SOS 0.6.0 or later, and this release for new options",
+    "DeniedReaders": "the flag for that is --allow-denied-readers",
     "NoSuchBucket": "the first argument is the bucket, and `sos bucket list` shows the buckets",
     "NoSuchSnapshot": "`sos snapshot list {bucket}` shows the snapshots",
     "TimeOutsideHistory": "`sos bucket history {bucket}` shows the window, and --keep changes it",

@@ -18,6 +18,7 @@ from sos.s3.errors import FeatureNotImplemented, InvalidArgument, NoSuchSnapshot
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import handles, rejected
 from sos.s3.handlers.website_setting import deploy_website
+from sos.s3.protection.forks import check_fork_readers
 from sos.s3.protection.tasks import task_differences
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
@@ -142,6 +143,8 @@ class SnapshotHandlers:
         call = await self._call(exchange, operation)
         target = operation.target
         settings = initial_settings("", "", is_open=self._settings.opens_new_buckets)
+        if not operation.allows_denied_readers:
+            await check_fork_readers(call.session, exchange.authorization.caller, operation)
         options = TaskOptions(keeps_encryption=operation.keeps_encryption)
         result = await self._service.fork(call, target, operation.snapshot, settings, options)
         if result in (Rejection.BUCKET_ALREADY_EXISTS, Rejection.BUCKET_ALREADY_OWNED_BY_YOU):

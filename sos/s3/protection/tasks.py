@@ -17,6 +17,7 @@ from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.caller import Caller
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe
+from sos.s3.protection.forks import may_see_details
 from sos.s3.protection.mirrors import describe_original
 from sos.shared.differences import (
     AspectDifference,
@@ -104,8 +105,7 @@ def _fork_differences(
     fork = view.bucket(task.target)
     if fork is None or fork.bucket_id != task.task_id or fork.owner != caller.account:
         return
-    is_unlimited = not (caller.is_restricted or caller.key.buckets)
-    has_details = is_unlimited and caller.account == source.owner
+    has_details = may_see_details(caller, source.owner)
     original = describe_original(view, source)
     if task.snapshot:  # The caller chose one snapshot, so do not report the others as missing.
         original = replace(original, snapshots_of=0)

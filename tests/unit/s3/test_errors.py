@@ -32,6 +32,7 @@ STATUS: dict[str, int] = {  # the status of each error code
     "BucketNotEmpty": 409,
     "ChangeFeedNotEnabled": 404,
     "ConditionalRequestConflict": 409,
+    "DeniedReaders": 409,
     "CursorExpired": 410,
     "NoSuchSnapshot": 404,
     "SnapshotAlreadyExists": 409,

@@ -19,8 +19,9 @@ const ROLLBACK_EFFECT =
   "deleted. Writes are refused meanwhile. SOS first takes a snapshot, so you can undo this. " +
   "A website that is pinned to a snapshot does not change.";
 const FORK_EFFECT =
-  "A fork is private and writable, and copies no data. It has no policy, locks or old versions, " +
-  "and a Deny that names this bucket does not cover it. The result lists what differs.";
+  "A fork is private and writable, and copies no data. It has no policy, locks or old versions. " +
+  "The result lists what differs.";
+const ALLOW_DENIED_READERS = "Accept that they can read the fork (--allow-denied-readers)";
 const KEEP_ENCRYPTION = "Accept objects older than the default encryption (--keep-encryption)";
 
 export function rollbackDialog({ bucket, name }, prefix = "") {
@@ -40,11 +41,22 @@ export function rollbackDialog({ bucket, name }, prefix = "") {
 export function forkDialog(bucket, snapshot) {
   const name = textInput({ required: true, maxlength: 63 });
   const [keeps, keepsLabel] = encryptionOption(bucket);
+  const [allows, allowsLabel] = checkbox(ALLOW_DENIED_READERS);
+  allowsLabel.hidden = true;
+  async function submit() {
+    const allowed = { "allow-denied-readers": allows.checked ? "true" : null };
+    try {
+      await start(bucket, "fork", { target: name.value.trim(), snapshot, ...allowed }, keeps);
+    } catch (error) {
+      if (error.code === "DeniedReaders") allowsLabel.hidden = false;
+      throw error;
+    }
+  }
   return formDialog({
     title: `Fork ${snapshot ?? bucket}`,
-    content: [field("New bucket", name, FORK_EFFECT), keepsLabel],
+    content: [field("New bucket", name, FORK_EFFECT), keepsLabel, allowsLabel],
     submitLabel: "Fork",
-    submit: () => start(bucket, "fork", { target: name.value.trim(), snapshot }, keeps),
+    submit,
   });
 }
 

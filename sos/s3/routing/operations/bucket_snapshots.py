@@ -89,6 +89,7 @@ class ForkBucket(SnapshotOperation):
     target: str
     snapshot: str | None = None
     keeps_encryption: bool = False
+    allows_denied_readers: bool = False
 
 
 @value()
@@ -163,6 +164,7 @@ Arguments = dict[str, tuple[str, Callable[[str, str], Any]]]
 _ARGUMENTS: Final[Arguments] = {
     "after": ("after", lambda _, text: text),  # The handler parses its own kind of cursor.
     "ago-s": ("ago_s", number_parser()),
+    "allow-denied-readers": ("allows_denied_readers", _flag),
     "at-ms": ("at_ms", number_parser()),
     "every-s": ("every_s", number_parser(most=EVERY_MAX_S)),
     "from": ("old", parse_snapshot_name),
@@ -240,7 +242,12 @@ _declare(
     _CREATE,
     _LIST,
 )
-_declare(ForkBucket, "POST sos-fork target [snapshot] [keep-encryption]", READ_SNAPSHOT, _LIST)
+_declare(
+    ForkBucket,
+    "POST sos-fork target [snapshot] [keep-encryption] [allow-denied-readers]",
+    READ_SNAPSHOT,
+    _LIST,
+)
 _declare(GetBucketTask, "GET sos-task id", READ_SNAPSHOT)
 _declare(CancelBucketTask, "POST sos-cancel id", READ_SNAPSHOT, _LIST)
 _declare(PutBucketHistory, "PUT sos-history keep-s", _CREATE, _DELETE)
