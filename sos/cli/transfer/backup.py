@@ -74,6 +74,7 @@ def list_backups(
             "size",
             "added",
             "master key",
+            "cluster",
             "",
         )
         lines = [heading, *map(_cells, intact)]
@@ -112,6 +113,7 @@ def _cells(manifest: Manifest) -> tuple[str, ...]:
         format_bytes(manifest.size_bytes),
         format_bytes(manifest.written_bytes),
         ",".join(manifest.master_key_ids) or "none",
+        manifest.cluster_id,
         f"INCOMPLETE: lacks {manifest.lost_count:,} of its blobs" if manifest.lost_count else "",
     )
 

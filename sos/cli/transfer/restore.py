@@ -21,7 +21,12 @@ from sos.cli.minio_variables import Variables, root_login
 from sos.cli.operations.scrub import scrub_reachable
 from sos.cli.options import DIRECTORY, TRIMMED, UserPath, fail
 from sos.cli.progress import TransferProgress
-from sos.cli.protection import namesakes_option, report_differences, strict_option
+from sos.cli.protection import (
+    denied_readers_option,
+    namesakes_option,
+    report_differences,
+    strict_option,
+)
 from sos.cli.repetition import one_value_option
 from sos.cli.target.directories import container_directory, default_directory
 from sos.cli.target.flags import restore_admin_option
@@ -36,8 +41,10 @@ from sos.config.parsers import DIRECTORY_LIST
 from sos.config.root_keys_file import SECRET_VARIABLE
 from sos.host.platform import require_linux
 from sos.net.address import Address
+from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository
 from sos.tools.movers.restore.bucket import BucketRequest, RestoredBucket, restore_bucket
+from sos.tools.movers.restore.choice import choose_backup, cluster_id_at
 from sos.tools.movers.restore.missing import RestoredBlobs, restore_missing
 from sos.tools.movers.restore.staging import DamagedBackup, OnOmission
 from sos.tools.transfer.locations import open_destination
@@ -49,6 +56,7 @@ if TYPE_CHECKING:
 _INTERRUPTED: Final = "interrupted: run the same command again to continue"
 type _Result = RestoredNode | RestoredBucket | RestoredBlobs
 _Restore = Callable[..., Awaitable[_Result]]
+_Choice = Callable[[Repository], Awaitable[Manifest]]
 _NODE: Final = "a new node in --data DIR"
 _DRIVES: Final = "several drives"
 _BUCKET: Final = "--bucket NAME"
@@ -66,6 +74,7 @@ _KINDS_OF_OPTION: Final = {
     "prefix": (_BUCKET,),
     "snapshot": (_BUCKET,),
     "allow_namesakes": (_BUCKET,),
+    "allow_denied_readers": (_BUCKET,),
     "strict": (_NODE, _DRIVES, _BUCKET),
     "admin": (_BUCKET, _MISSING),
     "backup_id": (_NODE, _DRIVES, _BUCKET),
@@ -139,7 +148,8 @@ def _keep_all(context: click.Context, _: click.Parameter, given: tuple[str, ...]
     "backup_id",
     metavar="ID",
     type=TRIMMED,
-    help="A backup that `sos backup list` shows. [default: the latest]",
+    help="A backup that `sos backup list` shows. If SRC has backups of several clusters, only "
+    "those of the cluster at --admin need no ID. [default: the latest]",
 )
 @one_value_option(
     "--bucket",
@@ -169,6 +179,7 @@ def _keep_all(context: click.Context, _: click.Parameter, given: tuple[str, ...]
     help="Restore everything else if some objects are damaged in the backup.",
 )
 @namesakes_option
+@denied_readers_option
 @strict_option
 @destination_options
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
@@ -193,6 +204,7 @@ def restore(
     admin: Address,
     skip_damaged: bool,
     allow_namesakes: bool,
+    allow_denied_readers: bool,
     strict: bool,
     endpoint: str | None,
     passphrase_file: str | None,
@@ -211,7 +223,8 @@ def restore(
     version id or time changes.
 
     With --bucket and --into, copy one bucket into the running cluster at --admin. The versions get
-    new ids. Nothing that a client wrote is replaced.
+    new ids. Nothing that a client wrote is replaced. If the original still exists, the new bucket
+    grants no more than the original does now.
 
     Except with --missing, lifecycle rules are paused until `sos lifecycle resume`. An interrupted
     restore continues when it is run again. The exit code is 1 if something was not restored, except
@@ -223,6 +236,7 @@ def restore(
     work: _Restore
     minio_user = None
     scrub = None
+    choose: _Choice = partial(choose_backup, backup_id=backup_id)
     if missing:
         if bucket is not None:
             raise click.UsageError("--missing covers all buckets: leave out --bucket")
@@ -230,6 +244,7 @@ def restore(
         secret = _target_secret(data)
         work = partial(restore_missing, admin=admin, root_secret=secret)
         scrub = partial(scrub_reachable, admin, secret)
+        choose = Repository.manifest  # The blobs come from all backups.
     elif bucket is None:
         paths = expand_paths(data_flags)
         _refuse_other_options(_DRIVES if len(paths) > 1 else _NODE)
@@ -254,7 +269,8 @@ def restore(
         work = partial(restore_node, request=node)
         if len(paths) > 1:
             work, unfinished_id = _onto_drives(paths, node, listen, master_key)
-            backup_id = unfinished_id if backup_id is None else backup_id
+            if backup_id is None:
+                choose = partial(choose_backup, backup_id=unfinished_id)
     else:
         _refuse_other_options(_BUCKET)
         if into is None:
@@ -265,11 +281,14 @@ def restore(
             prefix=prefix or "",
             snapshot=snapshot,
             allows_namesakes=allow_namesakes,
+            allows_denied_readers=allow_denied_readers,
             skips_damaged=skip_damaged,
             admin=admin,
             root_secret=_target_secret(data),
         )
         work = partial(restore_bucket, request=request)
+        target = partial(cluster_id_at, admin, request.root_secret)
+        choose = partial(choose_backup, backup_id=backup_id, find_target=target)
         click.get_current_context().with_resource(watching_level(admin))
     passphrase = read_passphrase(passphrase_file)
     report = _run_restore(
@@ -277,7 +296,7 @@ def restore(
         source,
         endpoint=endpoint,
         passphrase=passphrase,
-        backup_id=backup_id,
+        choose=choose,
         scrub=scrub,
         minio_user=minio_user,
         as_json=as_json,
@@ -291,7 +310,7 @@ def _run_restore(
     *,
     endpoint: str | None,
     passphrase: str | None,
-    backup_id: str | None,
+    choose: _Choice,
     scrub: Callable[[], list[str]] | None,
     minio_user: str | None,
     as_json: bool,
@@ -307,7 +326,7 @@ def _run_restore(
             hold_lock(destination, LockKind.READ, on_wait=partial(click.echo, err=True)),
         ):
             repository = await Repository.open(destination, passphrase)
-            report.manifest = manifest = await repository.manifest(backup_id)
+            report.manifest = manifest = await choose(repository)
             with TransferProgress() as meter:
                 return await work(repository, manifest, meter=meter, on_omission=on_omission)
 

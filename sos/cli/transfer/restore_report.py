@@ -9,12 +9,15 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from sos.base.errors import SosError
 from sos.base.features import LEVEL_SNAPSHOTS
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.snapshot_names import history_note
+from sos.base.reporting.log_text import printable
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes, format_count
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
+from sos.cli.target.s3_port import s3_settings_beside_admin
 from sos.host.shell import join_words, with_variables
 from sos.shared.differences import ProtectionDifference
 from sos.tools.movers.backup.manifest import Manifest
@@ -79,6 +82,8 @@ class RestoreReport:
             fields = {"is_finished": True, **asdict(self.result)}
         elif self.result is not None:
             fields |= {**asdict(self.result), "is_lifecycle_paused": True}
+        if isinstance(self.result, RestoredBucket):
+            fields["grant_commands"] = _grant_commands(self.result)
         fields["protection_differences"] = [difference.as_json() for difference in self.differences]
         head = json.dumps(fields, indent=2).removesuffix("\n}")
         click.echo(f'{head},\n  "omitted": [', nl=False)
@@ -216,6 +221,17 @@ def _describe_blobs(blobs: RestoredBlobs) -> Iterator[str]:
         yield f"Reachable members have the cluster's {checked}."
 
 
+def _grant_commands(bucket: RestoredBucket) -> list[str]:
+    if not bucket.grant_commands:
+        return []
+    try:
+        endpoint = s3_settings_beside_admin().endpoint
+    except SosError, click.ClickException:  # Without the flag, the AWS CLI would ask Amazon.
+        endpoint = "URL"
+    aws = ("aws", "--endpoint-url", endpoint, "s3api")
+    return [join_words((*aws, *words)) for words in bucket.grant_commands]
+
+
 def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str]:
     snapshot = "" if bucket.snapshot is None else f"the snapshot {bucket.snapshot} of "
     yield (
@@ -230,6 +246,10 @@ def _describe_bucket(manifest: Manifest, bucket: RestoredBucket) -> Iterator[str
     if bucket.present_count:
         yield "Stored files were not read. `sos restore SRC --missing` also replaces corrupt ones."
     yield from bucket.notes
+    if commands := _grant_commands(bucket):
+        yield f"{bucket.bucket} grants less than in the backup, and so does {bucket.into}."
+        yield "To add the backup's grants, run this with a key of the bucket's account:"
+        yield from (f"  {printable(command)}" for command in commands)
     yield "Restored versions have new version ids."
     resume = f"sos lifecycle resume {bucket.into}"
     if bucket.has_lifecycle_rules:

@@ -29,6 +29,7 @@ from sos.host.storage.atomic_file import decode_document, read_file
 from sos.host.storage.disk import SystemDisk
 from sos.node.bulk.ingest_routes import IngestRoutes
 from sos.node.bulk.missing_routes import MissingRoutes
+from sos.node.bulk.restore_check import name_denied_readers
 from sos.node.gateway_wiring.components import Gateway
 from sos.node.gateway_wiring.jobs import run_in_background
 from sos.node.gateway_wiring.s3_settings import s3_settings
@@ -64,6 +65,7 @@ def open_bulk(
     IngestRoutes(services, buckets).serve(server)
     MissingRoutes(gateway, services).serve(server)
     server.add_route("mirror.compare", partial(_compare_mirror, gateway, services))
+    server.add_route("restore.denied_readers", partial(name_denied_readers, services.sessions))
     server.add_route("ingest.is_converted", partial(_is_converted, gateway))
     server.add_route("ingest.kms_key", partial(_name_kms_key, gateway))
     server.start()

@@ -209,7 +209,9 @@ def test_acls_grant_nothing_without_the_policy_that_restricted_them(site, tmp_pa
     create_open_bucket(site.s3, "existing")
 
     for into, code in (("created", 0), ("existing", 1)):
-        result = sos_json(*command(site, "guarded", into, backup=tmp_path / "backup"), code=code)
+        flags = ["--allow-denied-readers"] if into == "existing" else []
+        restore = command(site, "guarded", into, backup=tmp_path / "backup")
+        result = sos_json(*restore, *flags, code=code)
 
         assert http_status(f"{site.node.endpoint}/{into}/secret") == 403
         assert http_status(f"{site.node.endpoint}/{into}") == 403

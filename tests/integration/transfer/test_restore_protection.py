@@ -1,5 +1,6 @@
 """A restore carries each protection of its backup, or names what differs."""
 
+import shlex
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -119,8 +120,13 @@ def test_allow_reaches_a_namesake_once_it_is_confirmed(sites, backup):
 
     report = sos_json(*words(sites, backup, "data", into), "--allow-namesakes")
 
+    if backup == "b":  # The mirror still exists, and grants nothing.
+        assert error_code(sites.ann.get_object, Bucket=into, Key="held") == "AccessDenied"
+        (command,) = report["grant_commands"]
+        sites.target_s3.put_bucket_policy(Bucket=into, Policy=shlex.split(command)[-1])
+    else:
+        assert "policy" not in dict(differences(report, into))
     sites.ann.get_object(Bucket=into, Key="held")
-    assert "policy" not in dict(differences(report, into))
 
 
 def test_mirror_returns_to_its_source_with_its_allows(sites):
@@ -133,7 +139,9 @@ def test_account_of_the_same_name_owns_the_bucket_only_once_it_is_confirmed(site
     run_json(sites.b, "account", "create", "team")
     key = run_json(sites.b, "key", "create", "--account", "team")
 
-    assert "owner" in dict(differences(sos_json(*words(sites, "a", "theirs", "roots")), "roots"))
+    as_root = words(sites, "a", "theirs", "roots")
+    assert "--allow-namesakes" in sos(*as_root).stderr
+    assert "owner" in dict(differences(sos_json(*as_root, "--allow-denied-readers"), "roots"))
     sos_json(*words(sites, "a", "theirs", "teams"), "--allow-namesakes", "--strict")
 
     team = s3_client(sites.b, key["access_key"], key["secret_key"])
@@ -161,7 +169,7 @@ def test_difference_fails_the_restore_only_under_strict(sites):
 def test_locked_objects_of_a_mirror_do_not_enter_a_bucket_without_locks(sites):
     sites.target_s3.create_bucket(Bucket="unlocked")
 
-    report = sos_json(*words(sites, "b", "data", "unlocked"), code=1)
+    report = sos_json(*words(sites, "b", "data", "unlocked"), "--allow-denied-readers", code=1)
 
     assert {one["key"] for one in report["omitted"]} == {"held", "kept"}
 
@@ -192,7 +200,11 @@ def test_cluster_that_cannot_take_a_protection_names_it(sites, tmp_path, release
         node.program = checkout(release, tmp_path) if release else REPOSITORY
         cluster.start()
 
-        found = differences(sos_json(*words(sites, "a", "data", "data", node)), "data")
+        restore = words(sites, "a", "data", "data", node)
+        if release:  # Such a node cannot check the readers.
+            assert "--allow-denied-readers" in sos(*restore).stderr
+            restore += ("--allow-denied-readers",)
+        found = differences(sos_json(*restore), "data")
 
     assert ("encryption", "more_open") in found
     assert (("policy", "more_open") in found) == bool(release)

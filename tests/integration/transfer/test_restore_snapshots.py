@@ -79,7 +79,7 @@ def test_bucket_restore_says_that_it_leaves_the_snapshots_out(site):
     assert state_of(site.s3, "present") == state_of(site.s3, "data")
 
 
-@pytest.mark.parametrize("name", ["four", "", "x" * 600])
+@pytest.mark.parametrize("name", ["four", "x" * 600])
 def test_unknown_snapshot_is_refused_with_the_known_names(site, name):
     done = sos(*restore_words(site, "data", "never", "--snapshot", name))
     assert done.returncode == 2

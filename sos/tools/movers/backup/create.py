@@ -261,7 +261,7 @@ class _Backup:
             if previous.cluster_id != cluster_id:
                 self._warn(
                     f"backup {backup_id} is of another cluster with the same origin "
-                    f"({previous.cluster_id}), and a restore takes the newest backup of either: "
+                    f"({previous.cluster_id}), so a whole restore will need --backup: "
                     "give a rehearsal cluster its own destination"
                 )
             # Only the newest backup is a safe base, because a prune always keeps it. A prune that

@@ -10,7 +10,9 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from http import HTTPStatus
+from itertools import chain
 from pathlib import Path
 
 from sos.base.errors import StartRefused
@@ -20,7 +22,8 @@ from sos.base.values import value
 from sos.catalog.schema import keys, lives, records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.buckets.bucket_aspects import Owner
-from sos.catalog.schema.model import BlobId, BucketRecord, BucketSetting, ObjectRecord
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.model import ROOT_ACCOUNT, BlobId, BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.snapshots.history_tables import (
     IMAGE_KEYS,
     IMAGES,
@@ -29,12 +32,16 @@ from sos.catalog.schema.snapshots.history_tables import (
 )
 from sos.catalog.store.row_reader import RowReader
 from sos.net.address import Address
+from sos.s3.access.exposure import exposure_of_settings
+from sos.s3.protection.denied_readers import denies_by_holder
 from sos.s3.protection.kms import with_plain_default
+from sos.service.ingest.restore_plan import RestorePlan
 from sos.shared.differences import ProtectionDifference
 from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository
 from sos.tools.movers.backup.runs import read_row_batches, read_rows
+from sos.tools.movers.restore.access_check import AccessCheck
 from sos.tools.movers.restore.bucket_setup import BucketSetup
 from sos.tools.movers.restore.missing import BlobRepair, read_status
 from sos.tools.movers.restore.original import Original
@@ -50,6 +57,7 @@ from sos.tools.movers.restore.staging import (
     visible_versions,
 )
 from sos.tools.movers.restore.versions import VersionRestore
+from sos.tools.movers.restore.withheld import Command, WithheldGrants
 from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.member_levels import usable_kms_key
@@ -68,6 +76,7 @@ class BucketRequest:
     root_secret: str
     snapshot: str | None = None  # Restore this state instead of the backup's present.
     allows_namesakes: bool = False
+    allows_denied_readers: bool = False
 
 
 @value()
@@ -84,6 +93,7 @@ class RestoredBucket:
     repaired_count: int  # The blobs of those versions that were missing, and are back.
     has_lifecycle_rules: bool
     notes: tuple[str, ...]
+    grant_commands: tuple[Command, ...]  # They add the grants that the original has withdrawn.
     protection_differences: tuple[ProtectionDifference, ...]
 
 
@@ -124,10 +134,24 @@ async def restore_bucket(
                 with staging.reading() as rows:
                     original = _original(rows, source, request)
                     count, size_bytes = _totals(rows, source, request)
+                    check = AccessCheck(
+                        bulk, source.name, request.prefix, lambda: _histories(rows, source, request)
+                    )
                     protection = original.protection
+                    withheld = WithheldGrants(ingest, request.into, protection)
+                    present = await setup.present_original(protection)
+                    if present and request.into != request.bucket:
+                        protection = await withheld.limit_to(present, check)
                     if kms_key is None:
                         protection = with_plain_default(protection)
+                    await setup.choose_owner(protection)
+                    plan = _plan(rows, request, setup, protection, has_original=bool(present))
+                    if not request.allows_denied_readers:
+                        await check.refuse_denied_readers(plan)
                     await setup.prepare(protection, on_omission)
+                    if setup.writes_settings and not request.allows_denied_readers:
+                        # The cluster may have refused a setting that the plan relied on.
+                        await check.refuse_denied_readers(replace(plan, keeps_settings=True))
                     meter.begin(
                         "restoring", total_bytes=size_bytes, total_count=count, unit="versions"
                     )
@@ -138,6 +162,7 @@ async def restore_bucket(
                         rows,
                         source=source,
                         protection=protection,
+                        private_versions=withheld.versions,
                         keeps_kms_labels=kms_key is not None,
                         into=request.into,
                         skips_damaged=request.skips_damaged,
@@ -153,9 +178,12 @@ async def restore_bucket(
                             )
                     await setup.finish(protection)
                     copy = await ingest.protection(request.into)
+                    commands = await withheld.commands(copy, has_settings=setup.is_own)
                     found = original.differences(
                         copy, lambda: _versions(rows, source, request), kms_key
                     )
+    if (exposure := exposure_of_settings(copy)).kind != "private":
+        setup.notes.append(f"{request.into} is {exposure.text}.")
     return RestoredBucket(
         bucket=request.bucket,
         into=request.into,
@@ -167,7 +195,34 @@ async def restore_bucket(
         repaired_count=repaired_count,
         has_lifecycle_rules=BucketSetting.LIFECYCLE in copy.documents,
         notes=tuple(setup.notes),
-        protection_differences=tuple(found),
+        grant_commands=commands,
+        protection_differences=(*found, *withheld.differences()),
+    )
+
+
+def _plan(
+    rows: RowReader,
+    request: BucketRequest,
+    setup: BucketSetup,
+    protection: BucketProtection,
+    *,
+    has_original: bool,
+) -> RestorePlan:
+    with decoding_rows():
+        denies = {} if has_original else denies_by_holder(rows, request.bucket)
+    is_of_snapshot = request.snapshot is not None
+    return RestorePlan(
+        protection=protection.pack(),
+        into=request.into,
+        owner=setup.owner,
+        lacks_owner=not (setup.owner or has_original) and protection.owner_name != ROOT_ACCOUNT,
+        allows_namesakes=request.allows_namesakes,
+        has_original=has_original,
+        keeps_settings=not setup.writes_settings,
+        prefix=request.prefix,
+        is_of_snapshot=is_of_snapshot,
+        has_older_tags=is_of_snapshot,
+        former_denies=tuple((label, tuple(texts)) for label, texts in denies.items()),
     )
 
 
@@ -230,11 +285,17 @@ def _selected(
     return snapshot_versions(rows, source, request.snapshot, request.prefix)
 
 
+def _histories(
+    rows: RowReader, source: BucketRecord, request: BucketRequest
+) -> Iterator[tuple[str, ObjectRecord, Iterator[ObjectRecord]]]:
+    for key, current in _selected(rows, source, request):
+        yield key, current, history(rows, source.bucket_id, key, current)
+
+
 def _versions(
     rows: RowReader, source: BucketRecord, request: BucketRequest
 ) -> Iterator[ObjectRecord]:
-    for key, current in _selected(rows, source, request):
-        yield from history(rows, source.bucket_id, key, current)
+    return chain.from_iterable(versions for *_, versions in _histories(rows, source, request))
 
 
 async def _find_bucket(repository: Repository, manifest: Manifest, name: str) -> BucketRecord:

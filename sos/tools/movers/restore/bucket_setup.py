@@ -62,7 +62,8 @@ class BucketSetup:
         self._backup_ms = backup_ms
         self._allows_namesakes = allows_namesakes
         self._existing: BucketInfo | None = None
-        self._is_own = True
+        self.is_own = True
+        self.owner = ""  # The canonical id of the bucket's owner, or "" for the root account.
         self.notes: list[str] = []
 
     async def check(self) -> None:
@@ -70,27 +71,46 @@ class BucketSetup:
         self._existing = existing = (await self._ingest.find_bucket(self._name)).bucket
         if existing is None:
             return
-        self._is_own = await self._has_backup_time()
+        self.is_own = await self._was_created(self._backup_ms)
         is_versioned = self._source.versioning is not Versioning.NEVER
         for feature, is_lacking in (
             ("versioning", is_versioned and existing.versioning is Versioning.NEVER),
             ("object lock", has_lock(self._source) and not existing.has_lock),
         ):
-            if is_lacking and not self._is_own:
+            if is_lacking and not self.is_own:
                 raise StartRefused(
                     f"the bucket {self._name} exists without {feature}, which {self._source.name} "
                     f"has in the backup: enable {feature} first, or give a new name to --into"
                 )
 
+    @property
+    def writes_settings(self) -> bool:
+        """The settings precede the first version, so a bucket with versions already has them."""
+        return self.is_own and (self._existing is None or self._existing.is_empty)
+
+    async def choose_owner(self, original: BucketProtection) -> None:
+        """Set ``owner``, without changing the cluster."""
+        self.owner = self._existing.owner if self._existing else await self._owner(original)
+
+    async def present_original(self, backed_up: BucketProtection) -> BucketProtection | None:
+        """Describe the original as it is now, if this cluster still has it.
+
+        A bucket that took the original's name counts too, unless it is the restore's target.
+        """
+        found = await self._ingest.find_bucket(backed_up.bucket)
+        if found.bucket is None or found.root_id != backed_up.root_id:
+            return None
+        if self._name == backed_up.bucket and not await self._was_created(self._source.created_ms):
+            return None
+        return await self._ingest.protection(backed_up.bucket)
+
     async def prepare(self, original: BucketProtection, on_omission: OnOmission) -> None:
         """Create the bucket, pause its lifecycle rules, and then give it its settings."""
-        # The settings precede the first version, so a bucket with versions already has them.
-        is_unfinished = self._is_own and (self._existing is None or self._existing.is_empty)
-        if is_unfinished:
+        if self.writes_settings:
             await self._create(original)
             hit("restore.bucket.created")
         await self._request(PAUSE_LIFECYCLE, Pause(bucket=self._name, reason="restore"))
-        if is_unfinished:
+        if self.writes_settings:
             hit("restore.bucket.before_settings")
             await self._put_settings(original, on_omission)
         elif self._allows_namesakes:
@@ -98,13 +118,8 @@ class BucketSetup:
                 f"--allow-namesakes did not change the settings that {self._name} already had: "
                 f"`sos bucket allow-namesakes {self._name}` does."
             )
-        if not self._is_own:
+        if not self.is_own:
             self.notes.append(f"{self._name} existed, and keeps its owner, settings and quota.")
-        if self._name != original.bucket:
-            self.notes.append(
-                "Policies of users, groups, roles and keys were not changed: a Deny that names "
-                f"{original.bucket} does not protect {self._name}."
-            )
         if self._source.keeps_history:
             self.notes.append(
                 f"{self._name} gets no snapshots, schedule or history window from the backup. "
@@ -113,7 +128,7 @@ class BucketSetup:
 
     async def finish(self, original: BucketProtection) -> None:
         """Write the settings that follow the objects, if the restore created the bucket."""
-        if not self._is_own:
+        if not self.is_own:
             return
         for step in _ORDER.after_objects(original):
             match step:
@@ -158,7 +173,7 @@ class BucketSetup:
         outcome = await self._ingest.create_bucket(
             NewBucket(
                 name=self._name,
-                account=self._existing.owner if self._existing else await self._owner(original),
+                account=self.owner,
                 versioning=original.versioning,
                 has_lock=BucketSetting.OBJECT_LOCK in original.documents,
                 created_ms=self._backup_ms,
@@ -166,7 +181,7 @@ class BucketSetup:
         )
         if not outcome.is_ok:
             raise SosError(f"the bucket {self._name} cannot be created: {outcome.reason}")
-        if not await self._has_backup_time():
+        if not await self._was_created(self._backup_ms):
             raise SosError(f"a client has just created the bucket {self._name}: run this again")
 
     async def _owner(self, original: BucketProtection) -> str:
@@ -209,9 +224,9 @@ class BucketSetup:
             if setting not in RESTORED_SETTINGS:
                 self.notes.append(f"The {SETTINGS[setting].title} was not restored: set it again.")
 
-    async def _has_backup_time(self) -> bool:
+    async def _was_created(self, time_ms: int) -> bool:
         with decoding_rows():
-            created = format_iso_ms(self._backup_ms)
+            created = format_iso_ms(time_ms)
         return bool((await self._describe())["created"] == created)
 
     async def _describe(self) -> JsonObject:

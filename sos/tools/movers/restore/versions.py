@@ -7,7 +7,7 @@ run resumes an earlier one, and never replaces or hides a version that a client 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Container, Iterator, Sequence
 from contextlib import aclosing, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
@@ -19,7 +19,7 @@ from sos.base.errors import SosError
 from sos.base.failpoints import hit
 from sos.base.limits import KIB
 from sos.catalog.schema.buckets.protection import BucketProtection
-from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
+from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, VersionNumber
 from sos.catalog.schema.security.encryption import body_size
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.protection.comparison import lacking_restriction
@@ -31,6 +31,8 @@ from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.body_reader import Unreadable, read_bodies, whole_body
 from sos.tools.movers.backup.memory import parallel_tasks
 from sos.tools.movers.backup.repository import Repository
+from sos.tools.movers.restore.listing import ListingCursor
+from sos.tools.movers.restore.refresh import Refresh
 from sos.tools.movers.restore.staging import (
     DAMAGED,
     Omission,
@@ -74,6 +76,7 @@ class VersionRestore:
     """Copies the versions of ``source`` from the staged ``rows`` to the bucket ``into``.
 
     If that bucket restricts ACLs less than the original did, every version becomes private.
+    The ``private_versions`` always do.
     """
 
     def __init__(
@@ -85,6 +88,7 @@ class VersionRestore:
         *,
         source: BucketRecord,
         protection: BucketProtection,
+        private_versions: Container[tuple[str, VersionNumber]],
         keeps_kms_labels: bool,
         into: str,
         skips_damaged: bool,
@@ -99,6 +103,8 @@ class VersionRestore:
         self._rows = rows
         self._source = source
         self._protection = protection
+        self._private_versions = private_versions
+        self._refresh = Refresh(ingest, into, self._report_stale)
         self._has_lock = BucketSetting.OBJECT_LOCK in protection.documents
         self._keeps_kms_labels = keeps_kms_labels
         self._into = into
@@ -122,43 +128,39 @@ class VersionRestore:
             await self._copier.run(
                 self._pending_keys(prefix, selected), self._copy_key, batches_max=_BATCHES_MAX
             )
+        await self._refresh.flush()
 
     # --- comparing --------------------------------------------------------------------------------
     async def _pending_keys(
         self, prefix: str, selected: Iterator[tuple[str, ObjectRecord]]
     ) -> AsyncIterator[_Key]:
         """Merge the backup's keys with the cluster's listing, and yield those with work to do."""
-        listing = self._ingest.list_versions(self._into, prefix)
-        listed = await anext(listing, None)
+        cursor = ListingCursor(self._ingest, self._into, prefix)
         for name, current in selected:
             key = _Key(name=name, current=current, chain=VersionChain())
-            newest = None
-            present: set[object] = set()
-            while listed is not None and listed.key.encode() <= name.encode():
-                if listed.key == name:
-                    newest = newest or listed
-                    present.add(listed.origin or _likeness(listed))
-                listed = await anext(listing, None)
-            if newest is not None:
-                self._compare(key, newest, present)
+            if listed := [version async for version in cursor.versions_of(name)]:
+                await self._compare(key, listed)
             if key.done_count <= current.older:
                 yield key
 
-    def _compare(self, key: _Key, newest: ListedVersion, present: set[object]) -> None:
+    async def _compare(self, key: _Key, listed: list[ListedVersion]) -> None:
         """Count each version as present or omitted, up to the key's current version in the cluster.
 
         If no restore of this bucket stored that current version, the loop covers all versions, and
         none of them is copied.
         """
+        present = {version.origin or _likeness(version): version for version in listed}
         for record in self._history(key):
             key.done_count += 1
             origin = self._origin(record)
+            if origin in present:
+                await self._refresh.add(present[origin], self._protected(key, record))
             if origin in present or _likeness(record) in present:
                 self.present_count += 1
                 self._meter.add_total(-record.size_bytes, -1)
             else:
                 self._omit(key, record, _OCCUPIED)
-            if origin == newest.origin:
+            if origin == listed[0].origin:
                 key.chain.current = origin
                 return
 
@@ -203,18 +205,30 @@ class VersionRestore:
 
     def _new_version(self, key: _Key, record: ObjectRecord, follows: bytes | None) -> NewVersion:
         parts = parts_of(self._rows, record)
+        record = self._protected(key, record)
         if record.encryption is not None and not self._keeps_kms_labels:
             record = replace(record, encryption=record.encryption._replace(kms_label=None))
         return replace(
             version_of(key.name, record, parts, self._origin(record)),
             follows=follows,
             is_null=record.is_null,
-            acl=self._acl_of(record),
+            acl=record.acl,
             owner=record.owner,
-            lock=record.lock if self._has_lock else None,  # A removed mirror has inactive locks.
         )
 
-    def _acl_of(self, record: ObjectRecord) -> str:
+    def _protected(self, key: _Key, record: ObjectRecord) -> ObjectRecord:
+        """Return the version with the ACL and the lock that its copy gets."""
+        acl = self._acl_of(key, record)
+        lock = record.lock if self._has_lock else None  # A removed mirror has inactive locks.
+        return (
+            record
+            if (acl, lock) == (record.acl, record.lock)
+            else replace(record, acl=acl, lock=lock)
+        )
+
+    def _acl_of(self, key: _Key, record: ObjectRecord) -> str:
+        if (key.name, record.version) in self._private_versions:
+            return ""
         if not self._lacking_restriction or record.acl in OWNER_ONLY_ACLS:
             return record.acl
         if not self._has_dropped_acl:
@@ -222,6 +236,10 @@ class VersionRestore:
             reason = f"objects got a private ACL, because {self._lacking_restriction}"
             self._on_omission(Omission(bucket=self._source.name, reason=reason))
         return ""
+
+    def _report_stale(self, key: str, record: ObjectRecord, reason: str) -> None:
+        secret = self._formation.token_secret
+        self._on_omission(omitted_version(secret, self._source.name, key, record, reason))
 
     def _omit_damaged(self, key: _Key, record: ObjectRecord) -> Result:
         self._omit(key, record, DAMAGED)

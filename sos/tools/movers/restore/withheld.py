@@ -1,0 +1,97 @@
+"""Withholds the grants that the original has lost since the backup, and says how to add them."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterator
+
+from sos.base.names.snapshot_names import REPORTED_MAX
+from sos.base.text.units import format_count
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, VersionNumber
+from sos.s3.access.acl import CANNED, AclPermission, grants_of
+from sos.s3.access.bucket_settings import BLOCK_FLAGS, block_of, ownership_of
+from sos.s3.access.policy.parser import split_bindings
+from sos.s3.protection.limiting import more_open_settings, within
+from sos.s3.protection.merging import with_denies
+from sos.shared.differences import Consequence, ProtectionDifference, in_bucket
+from sos.tools.movers.restore.access_check import AccessCheck
+from sos.tools.transfer.ingest_client import IngestClient
+
+Command = tuple[str, ...]  # The words after `aws s3api`.
+
+
+class WithheldGrants:
+    """What the bucket ``into`` does not get from ``backed_up``. Nothing, until ``limit_to``."""
+
+    def __init__(self, ingest: IngestClient, into: str, backed_up: BucketProtection) -> None:
+        self._ingest = ingest
+        self._into = into
+        self._backed_up = backed_up
+        self._present: BucketProtection | None = None
+        self._object_commands: list[Command] = []  # For the first few objects.
+        self.versions: set[tuple[str, VersionNumber]] = set()  # They get a private ACL.
+
+    async def limit_to(self, present: BucketProtection, check: AccessCheck) -> BucketProtection:
+        """Return the protection to restore, given the ``present`` one of the original."""
+        self._present = present
+        async for key, record, is_current in check.withdrawn_acls():
+            self.versions.add((key, record.version))
+            if is_current and len(self._object_commands) < REPORTED_MAX:
+                target = ("--bucket", self._into, f"--key={key}")
+                self._object_commands.append(("put-object-acl", *target, *_acl_options(record.acl)))
+        return within(self._backed_up, present)
+
+    async def commands(self, copy: BucketProtection, *, has_settings: bool) -> tuple[Command, ...]:
+        """Return the commands for the finished ``copy``. They keep the original's later Denies."""
+        found: list[Command] = []
+        if has_settings and self._present and more_open_settings(self._backed_up, self._present):
+            wanted = with_denies(self._backed_up, self._present)
+            found += _setting_commands(copy, await self._ingest.carry(wanted, self._into))
+        return (*found, *self._object_commands)
+
+    def differences(self) -> list[ProtectionDifference]:
+        """Return the differences from the backup that no comparison of settings shows."""
+        count = format_count(len(self.versions), "version")
+        text = f"The ACL of {count} is private, because the original's has changed."
+        found = [("object_acls", Consequence.STRICTER, text)] if self.versions else []
+        return in_bucket(self._into, found)
+
+
+def _setting_commands(copy: BucketProtection, wanted: BucketProtection) -> Iterator[Command]:
+    """Yield a command for each access setting in which ``wanted`` grants more than ``copy``."""
+    bucket = ("--bucket", copy.bucket)
+    for setting in more_open_settings(wanted, copy):
+        stored = wanted.documents.get(setting)
+        match setting:
+            case BucketSetting.PUBLIC_ACCESS_BLOCK:
+                flags = zip(BLOCK_FLAGS, block_of(stored), strict=True)
+                block = ",".join(f"{name}={str(flag).lower()}" for name, flag in flags)
+                option = "--public-access-block-configuration"
+                yield "put-public-access-block", *bucket, option, block
+            case BucketSetting.OWNERSHIP:
+                rules = f"Rules=[{{ObjectOwnership={ownership_of(stored).value}}}]"
+                yield "put-bucket-ownership-controls", *bucket, "--ownership-controls", rules
+            case BucketSetting.POLICY if stored:
+                yield (
+                    "put-bucket-policy",
+                    *bucket,
+                    "--policy",
+                    json.dumps(json.loads(split_bindings(stored)[1])),
+                )
+            case BucketSetting.ACL if stored:
+                yield "put-bucket-acl", *bucket, *_acl_options(stored.decode())
+
+
+def _acl_options(acl: str) -> Iterator[str]:
+    if acl in CANNED:
+        yield from ("--acl", acl)
+        return
+    grantees: dict[AclPermission, list[str]] = defaultdict(list)
+    for grantee, permission in grants_of(acl):
+        grantees[permission].append(
+            f"{'id' if CANONICAL_ID.fullmatch(grantee) else 'uri'}={grantee}"
+        )
+    for permission, names in grantees.items():
+        yield from (f"--grant-{permission.value.lower().replace('_', '-')}", ",".join(names))
