@@ -38,7 +38,7 @@ from sos.s3.access.holders import (
 )
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import context_of_time
-from sos.s3.access.policy.model import Policy
+from sos.s3.access.policy.model import Policy, merge_policies
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.access.rights import RightsSummary, can_grant_rights
 from sos.s3.access.rules_index import without_public_reads
@@ -82,7 +82,8 @@ class _Evaluator:
                 for statement in policy.statements
                 if statement.may_concern(bucket)
             )
-            principal = replace(principal, policies=(Policy(name="", statements=relevant),))
+            merged = replace(merge_policies(principal.policies), statements=relevant)
+            principal = replace(principal, policies=(merged,))
         # Whether a grant to manage keys reaches beyond one's own depends on the holder.
         likeness = self._likeness(principal, key), can_grant and principal.arn
         if likeness not in self._known:
@@ -115,6 +116,7 @@ class _Evaluator:
             principal.policies is None,
             principal.identity_id in of_bucket.principals and principal.identity_id,
             tuple(statement.text for policy in policies for statement in policy.statements),
+            tuple(deny.statement.text for deny in principal.kms_denies),
             frozenset((name, principal.context.get(name)) for name in used_keys),
             (
                 key.root,

@@ -159,6 +159,8 @@ class Buckets:
         context = context_of_time(self._clock.wall_ms())
         objects = await search_object_acls(self._store, stored.rules, context, rows_max)
         kind, text = exposure_of(stored.rules, stored.public, objects, context)
+        if kind == "public" and stored.row.default_kms_key and not self._s3.minio_compat:
+            text += "; its aws:kms objects need a signed request"
         await asyncio.sleep(0)  # Many policies must not delay Raft's heartbeats.
         return replace(stored.row, exposure=kind, exposure_text=text), objects.public_key
 

@@ -194,6 +194,16 @@ def test_bucket_show_names_the_key(node, s3, bucket):
 
 
 # --- policies -------------------------------------------------------------------------------------
+def test_bucket_show_names_the_limits_of_kms_objects(node, s3, bucket):
+    configure(s3, bucket, kms_rule())
+    iam = aws_client(node, "iam")
+    create_user(iam, "blind", allow("s3:*"), allow("kms:Decrypt", Effect="Deny"))
+    assert run(node, "bucket", "public", bucket).exit_code == 0
+    shown = " ".join(run(node, "bucket", "show", bucket).stdout.split())
+    assert "its aws:kms objects need a signed request" in shown
+    assert "a Deny limits reading aws:kms objects" in shown
+
+
 def deny(operator, value, key=KEY_ID):
     condition = {operator: {f"s3:{key}": value}}
     return {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Condition": condition}
