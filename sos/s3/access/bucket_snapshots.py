@@ -8,6 +8,7 @@ from sos.base.errors import NotAllowed
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind
 from sos.s3.access.actions import DELETE, GET, LIST, PUT, PUT_TAGGING, Permission
 from sos.s3.access.decisions import Decision, decide
+from sos.s3.access.past_objects import check_past, past_keys_of
 from sos.s3.access.permissions import BucketRules, is_denied, may, may_list_key
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.restored_objects import OBJECT_KEYS
@@ -44,6 +45,8 @@ def check_snapshot_operation(
     prefix = getattr(operation, "prefix", "")
     for action in _ON_EVERY_KEY.get(type(operation), ()):
         _check_every_key(action, prefix, principal, rules, context)
+    if keys := past_keys_of(operation):
+        check_past(principal, rules, keys, context)
     if isinstance(operation, ops.MirrorOperation):
         _check_no_read_is_denied(principal, rules, context)
     if isinstance(operation, ops.DeployWebsite) and is_denied(

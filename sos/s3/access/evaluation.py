@@ -56,7 +56,6 @@ from sos.s3.access.past_objects import (
     PastKeys,
     check_past,
     later_states,
-    past_keys_of,
     without_old_acl,
 )
 from sos.s3.access.permissions import (
@@ -238,8 +237,6 @@ class Evaluator:
         elif isinstance(self._operation, ops.SnapshotOperation):
             context = self.context_for(rules)
             check_snapshot_operation(self.principal, rules, self._operation, context)
-            if keys := past_keys_of(self._operation):
-                check_past(self.principal, rules, keys, context)
             if isinstance(self._operation, ops.ForkBucket):
                 check_fork(self.principal)
 

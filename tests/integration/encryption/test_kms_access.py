@@ -163,6 +163,15 @@ def test_deny_of_decryption_covers_undo(site, bucket):
         assert transact(site.user_with(*statements), bucket.name, undo).status == status
 
 
+def test_deny_covers_a_rollback_that_restores_a_kms_object(site, bucket):
+    rollback = "POST /BUCKET?sos-rollback&snapshot=t"
+    bucket.ask("DELETE /BUCKET/aes")
+    assert bucket.ask(rollback, site.user_with(deny("kms:*"))).status == 200
+    bucket.ask("DELETE /BUCKET/kms")
+    for statements, status in (([deny(DECRYPT)], 403), ([deny(GENERATE)], 403), ([], 200)):
+        assert bucket.ask(rollback, site.user_with(*statements)).status == status
+
+
 def test_mirror_gets_no_data_key_that_it_may_not_decrypt(site):
     source = Source(site.endpoint, site.user_with(deny(DECRYPT)))
     with source.owner, source.guest:
