@@ -82,13 +82,6 @@ def check_location(constraint: str | None, settings: S3Settings) -> None:
         )
 
 
-def initial_settings(
-    acl: str, ownership: str, *, is_open: bool
-) -> tuple[tuple[BucketSetting, bytes], ...]:
-    """Return the settings to store with a fork."""
-    return new_bucket_settings(S3Settings(opens_new_buckets=is_open), acl, ownership)
-
-
 def new_bucket_settings(
     s3: S3Settings, acl: str = "", ownership: str = ""
 ) -> tuple[tuple[BucketSetting, bytes], ...]:

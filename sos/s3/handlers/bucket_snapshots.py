@@ -13,7 +13,7 @@ from sos.s3.access.bucket_snapshots import PAUSE_LIFECYCLE, check_bucket_action,
 from sos.s3.access.limited_keys import check_bucket
 from sos.s3.access.rollbacks import RollbackAuthorizer, Search
 from sos.s3.documents import bucket_snapshots as documents
-from sos.s3.documents.create_bucket import check_location, initial_settings, parse_create_bucket
+from sos.s3.documents.create_bucket import check_location, new_bucket_settings, parse_create_bucket
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, NoSuchSnapshot, NoSuchTask
 from sos.s3.exchange import Response, xml_response
 from sos.s3.handlers.common import handles, rejected
@@ -142,9 +142,9 @@ class SnapshotHandlers:
         """Start a fork, and return its task. A request in Tigris's form waits for the task."""
         call = await self._call(exchange, operation)
         target = operation.target
-        settings = initial_settings("", "", is_open=self._settings.opens_new_buckets)
         if not operation.allows_denied_readers:
             await check_fork_readers(call.session, exchange.authorization.caller, operation)
+        settings = new_bucket_settings(self._settings)
         options = TaskOptions(keeps_encryption=operation.keeps_encryption)
         result = await self._service.fork(call, target, operation.snapshot, settings, options)
         if result in (Rejection.BUCKET_ALREADY_EXISTS, Rejection.BUCKET_ALREADY_OWNED_BY_YOU):

@@ -60,7 +60,10 @@ def test_public_acls_open_nothing_in_converted_and_new_buckets(tmp_path):
         s3.create_bucket(Bucket="by-s3", ACL="public-read")
         (drive / "by-folder").mkdir()
         assert sos("bucket", "create", "by-command", "--data", drive).returncode == 0
-        for bucket in (*buckets, "declared", "by-s3", "by-folder", "by-command"):
+        keys = {"AWS_ACCESS_KEY_ID": store.access_key, "AWS_SECRET_ACCESS_KEY": store.secret_key}
+        done = sos("bucket", "fork", "declared", "fork", AWS_ENDPOINT_URL=store.endpoint, **keys)
+        assert done.returncode == 0, done
+        for bucket in (*buckets, "declared", "by-s3", "by-folder", "by-command", "fork"):
             upload_with_acls(store, bucket)
             s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
             assert readable(store, bucket) == CLOSED, bucket
