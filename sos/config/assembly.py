@@ -57,7 +57,7 @@ _EPHEMERAL_PORT_PROBLEM: Final = (
 # The defaults that each value of --s3-compat implies.
 _COMPAT_DEFAULTS: Final[dict[str, dict[str, Any]]] = {
     "aws": {"superset": False, "new_bucket_acl": "enforced"},
-    "minio": {"superset": True, "new_bucket_acl": "open"},
+    "minio": {"superset": True, "new_bucket_acl": "ignored"},
 }
 
 _SINGLE_NODE_NAME: Final = "n1"

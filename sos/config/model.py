@@ -291,10 +291,11 @@ class S3Config:
         str,
         Option(
             "--s3-new-bucket-acl",
-            one_of("enforced", "open"),
+            one_of("enforced", "ignored", "open"),
             "With `enforced`, a new bucket has ACLs disabled and blocks public access. With "
-            "`open`, it has ACLs and may be public.",
-            default_text="enforced; open with --s3-compat minio",
+            "`ignored`, it accepts public ACLs, but only a policy makes it public. With `open`, "
+            "public ACLs take effect too.",
+            default_text="enforced; ignored with --s3-compat minio",
             is_compared=True,
         ),
     ]

@@ -15,7 +15,7 @@ def s3_settings(config: Config) -> S3Settings:
         website_domains=config.s3.website_domains,
         scheme="https" if config.s3.tls_cert else "http",
         opens_new_buckets=config.s3.new_bucket_acl != "enforced",
-        ignores_public_acls=config.s3.compat == "minio",
+        ignores_public_acls=config.s3.new_bucket_acl == "ignored",
         superset=config.s3.superset,
         any_region=config.s3.any_region,
         minio_compat=config.s3.compat == "minio",

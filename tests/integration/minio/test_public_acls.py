@@ -72,3 +72,9 @@ def test_public_acls_open_nothing_in_converted_and_new_buckets(tmp_path):
         assert readable(store, "converted")["anonymous"] == {"parts"}
         s3.delete_public_access_block(Bucket="by-s3")
         assert readable(store, "by-s3")["anonymous"] == {"", *ACLS[:2], "parts"}
+
+    with server.serving(SOS_S3_NEW_BUCKET_ACL="open") as s3:
+        s3.create_bucket(Bucket="open")
+        upload_with_acls(store, "open")
+        assert readable(store, "open")["anonymous"] == {*ACLS[:2], "parts"}
+        assert readable(store, "by-command") == CLOSED

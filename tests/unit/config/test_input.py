@@ -235,7 +235,7 @@ def test_offline_commands_expand_the_home_directory(tmp_path):
         ({}, (True, False, "enforced")),
         ({"region": "eu", "s3_sigv2": "no"}, (False, False, "enforced")),
         ({"region": "eu", "s3_any_region": "on"}, (True, False, "enforced")),
-        ({"s3_compat": "minio", "trusted_proxies": "::1 10.0.0.0/8"}, (True, True, "open")),
+        ({"s3_compat": "minio", "trusted_proxies": "::1 10.0.0.0/8"}, (True, True, "ignored")),
     ],
 )
 def test_dependent_defaults_survive_config_check(flags, expected):

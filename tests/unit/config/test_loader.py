@@ -175,7 +175,7 @@ def test_config_check_output_loads_back(tmp_path: Path, flags: dict[str, str]) -
         ({"seeds": "n1"}, "is not NAME=HOST:PORT"),
         ({"region": "eu/west 1"}, "a region has"),
         ({"s3-domain": "a b"}, "expected a host name"),
-        ({"s3-new-bucket-acl": "public"}, "expected enforced or open"),
+        ({"s3-new-bucket-acl": "public"}, "expected enforced, ignored or open"),
         ({"seeds": "n1=a"}, "expected HOST:PORT"),
         ({"seeds": "n1=http://a:1"}, "expected HOST:PORT"),
         ({"seeds": SEEDS}, "cluster key is missing"),

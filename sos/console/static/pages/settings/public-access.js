@@ -28,7 +28,7 @@ export function publicAccessCard({ may, describe }, bucket, onChange) {
     fill(state, isKnown && (exposureBadge(bucket) || badge("Private")));
     fill(explanation, isKnown ? explain(bucket) : "You may not see who has access.");
     fill(open, icon("globe"), bucket.is_public ? "Publish more" : "Make public");
-    close.hidden = bucket.is_public === false;
+    close.hidden = bucket.is_public === false && bucket.exposure !== "public objects";
   }
 
   async function refresh() {
