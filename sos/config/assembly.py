@@ -16,8 +16,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from sos.base.errors import StartRefused
+from sos.base.errors import ConfigProblems, StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
+from sos.base.text.text_input import split_list
 from sos.base.text.units import format_bytes
 from sos.config.admin_token import read_token
 from sos.config.blob_dirs import check_blob_dirs
@@ -26,6 +27,7 @@ from sos.config.data_path import check_data_path
 from sos.config.https_files import HttpsFiles
 from sos.config.key_command import COMMAND_FLAG
 from sos.config.master_key import read_key_source
+from sos.config.minio_settings import CORS_VARIABLE
 from sos.config.model import (
     SETTINGS,
     AdminConfig,
@@ -40,6 +42,7 @@ from sos.config.model import (
 from sos.config.parsers import NAME_PATTERN, Seed
 from sos.config.region_file import recorded_region
 from sos.config.rendering import toml_value
+from sos.config.restored_settings import recorded_restrictions
 from sos.config.secret_files import read_cluster_key, read_secret_file
 from sos.config.secret_text import without_keys
 from sos.host.memory.memory_budget import gateways_for, memory_bytes
@@ -295,6 +298,12 @@ def _assemble_s3(draft: Draft) -> S3Config:
         given.setdefault("region", region)
     implied = _COMPAT_DEFAULTS[given.get("compat", "aws")]
     values: dict[str, Any] = implied | {"any_region": "region" not in given} | given
+    if data and given.get("compat") == "minio":
+        try:
+            origins = recorded_restrictions(data).get(CORS_VARIABLE, "*")
+            values["cors_origins"] = tuple(split_list(origins))
+        except ConfigProblems as error:
+            draft.problems += error.problems
     s3 = S3Config(**values)
     if s3.website_domain and draft.is_missing("s3", "website"):
         draft.problems.append("--website-domain needs --website HOST:PORT")

@@ -52,6 +52,10 @@ _APPLIED_KEYS: Final = {
         *("claim_name", "claim_prefix", "role_policy", "display_name"),
     ),
 }
+# The keys that decide who may sign in through an issuer. The group is the target's suffix.
+ISSUER_RESTRICTION: Final = re.compile(
+    r"IDENTITY_OPENID_(?:ENABLE|CLAIM_NAME|CLAIM_PREFIX|ROLE_POLICY)((?:_.+)?)"
+)
 _DEFAULT_CLAIM: Final = ("claim_name", "policy")  # MinIO stores this for an unused issuer too.
 _WITH_SECRETS: Final = ("notify_webhook", *_QUEUES, "identity_openid")
 
@@ -212,7 +216,10 @@ class MinioSettings:
 def without_secrets(variables: Mapping[str, str]) -> dict[str, str]:
     """Replace each value that may hold a secret, as the URL of a target can, by ""."""
     public = (CORS_VARIABLE, *REGION_VARIABLES)
-    return {name: text if name in public else "" for name, text in variables.items()}
+    return {
+        name: text if name in public or ISSUER_RESTRICTION.fullmatch(name) else ""
+        for name, text in variables.items()
+    }
 
 
 def protection_advice(variable: str, text: str) -> str:

@@ -377,7 +377,7 @@ class S3Config:
             "Commas separate several domains.",
         ),
     ] = ""
-    # Only `sos minio server` sets the remaining fields.
+    # Only `sos minio server` sets the remaining fields. A restore can also leave the origins.
     console_url: str = ""  # Where a browser at the root is sent.
     cors_origins: tuple[str, ...] = ("*",)  # Patterns, for buckets without CORS rules.
     serves_metrics: bool = False  # Anyone may read the metrics at MinIO's paths.

@@ -24,7 +24,7 @@ from sos.cli.minio.translation import ServerFlags, data_directories, translate
 from sos.cli.minio.volumes import SWITCHES, are_urls, make_request, named_volumes, with_options
 from sos.cli.minio_variables import Variables
 from sos.config.drive_paths import has_store
-from sos.config.minio_settings import without_secrets
+from sos.config.minio_settings import ISSUER_RESTRICTION, without_secrets
 from sos.config.model import Config, OverlookedAuthority
 from sos.host.imports import preload
 from sos.host.platform import can_supervise
@@ -216,13 +216,21 @@ class _Reader:
         return request
 
     def _restored_defaults(self, route: Route, data: str) -> dict[str, str]:
-        """Return the restrictions of a restored store that no variable overrides."""
+        """Return the restrictions of a restored store that no variable overrides.
+
+        Those of an issuer wait until a variable declares the issuer.
+        """
         with self._objections.noting():
             self._restrictions = find_restrictions(route.stores, data, self._inspector)
         given = self._variables.unused
         defaults = {name: text for name, text in self._restrictions.items() if name not in given}
         self._stored_settings |= defaults
-        return defaults
+        return {
+            name: text
+            for name, text in defaults.items()
+            if not (issuer := ISSUER_RESTRICTION.fullmatch(name))
+            or f"IDENTITY_OPENID_CONFIG_URL{issuer[1]}" in given
+        }
 
     def _require_restrictions(self, route: Route) -> None:
         """Refuse to be one of several hosts with a restriction that the other hosts lack."""

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from sos.config.loader import load
 from sos.config.minio_settings import Target
 from tests.support.cluster.nodes import Cluster, free_ports
 from tests.support.cluster.objects import until
@@ -255,6 +256,29 @@ def test_restore_keeps_the_origins_and_names_the_settings_that_it_lacks(tmp_path
     assert "cannot read the restored settings" in server.refusal()
 
 
+def test_restore_keeps_an_issuer_off_that_a_stored_setting_turned_off(tmp_path):
+    drive = tmp_path / "drive1"
+    stored = stored_config({Target("identity_openid"): {"enable": "off"}})
+    files = {"config/config.json": json.dumps(stored["config.json"])}
+    stopped_volume(tmp_path, lambda store: put_system_files(store, drive, files))
+    server = Server(tmp_path, [drive])
+    backup = tmp_path / "backup"
+    issuer = {
+        "MINIO_APPLY_OPENID": "on",
+        "MINIO_IDENTITY_OPENID_CONFIG_URL": f"http://127.0.0.1:{free_ports(1)[0]}/issuer",
+        "MINIO_IDENTITY_OPENID_CLIENT_ID": "app",
+    }
+    with server.serving(**issuer):
+        assert sos("backup", "create", backup, "--data", drive, "--no-encryption").returncode == 0
+    server.drives = [tmp_path / "restored"]
+    assert sos("restore", backup, "--data", *server.drives).returncode == 0
+
+    assert "OPENID" not in server.run("plan").stdout
+    assert "CONFIG_URL has no HTTPS" not in server.run("plan", **issuer).stdout
+    enabled = server.run("plan", **issuer, MINIO_IDENTITY_OPENID_ENABLE="on")
+    assert "CONFIG_URL has no HTTPS" in enabled.stdout
+
+
 def test_restored_origins_outlast_the_first_drive_and_bind_every_host(tmp_path):
     server = Server(tmp_path, [tmp_path / "original"])
     backup = tmp_path / "backup"
@@ -264,6 +288,8 @@ def test_restored_origins_outlast_the_first_drive_and_bind_every_host(tmp_path):
         assert done.returncode == 0, done
 
     assert sos("restore", backup, "--data", tmp_path / "host").returncode == 0
+    config = load({"data": str(tmp_path / "host"), "s3-compat": "minio"}, environment={})
+    assert config.s3.cors_origins == ("https://a.test",)
     server.drives = [
         f"http://127.0.0.1:{server.port}{tmp_path}/host",
         f"http://127.0.0.2:{server.admin_port}/data",
