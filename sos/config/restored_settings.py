@@ -14,6 +14,8 @@ import msgspec
 
 from sos.base.errors import ConfigProblems
 from sos.config.minio_settings import REGION_VARIABLES
+from sos.host.storage.atomic_file import write_file
+from sos.host.storage.disk import OwnerPreservingDisk
 
 FILE_NAME: Final = "minio-settings"
 
@@ -26,8 +28,11 @@ def restrictions_in(settings: Mapping[str, str]) -> dict[str, str]:
     return {name: text for name, text in settings.items() if text and name not in REGION_VARIABLES}
 
 
-def render_file(restrictions: Mapping[str, str]) -> bytes:
-    return msgspec.json.encode(restrictions) + b"\n"
+def record_restrictions(data: str, settings: Mapping[str, str]) -> None:
+    """Write the file if ``settings`` have a restriction. Raises: OSError, FatalStop."""
+    if restrictions := restrictions_in(settings):
+        content = msgspec.json.encode(restrictions) + b"\n"
+        write_file(OwnerPreservingDisk(), data, FILE_NAME, content)
 
 
 def recorded_restrictions(data: str) -> dict[str, str]:

@@ -7,9 +7,7 @@ from contextlib import suppress
 
 from sos.base.errors import ConfigProblems, FatalStop
 from sos.config.drive_paths import has_store
-from sos.config.restored_settings import FILE_NAME, recorded_restrictions, render_file
-from sos.host.storage.atomic_file import write_file
-from sos.host.storage.disk import OwnerPreservingDisk
+from sos.config.restored_settings import record_restrictions, recorded_restrictions
 from sos.node.drives.files import Inspector
 
 
@@ -28,7 +26,7 @@ def spread_restrictions(
     def write(store: str) -> bool:
         with suppress(OSError, FatalStop):  # A failed drive must not stop the others.
             if has_store(store) and not _intact_copy(store):
-                write_file(OwnerPreservingDisk(), store, FILE_NAME, render_file(restrictions))
+                record_restrictions(store, restrictions)
         return True
 
     if restrictions and stores[1:]:

@@ -5,6 +5,7 @@ The first matching rule applies. See PutBucketCors in the S3 API, and the Fetch 
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from sos.base.packing import pack, unpack
@@ -140,14 +141,24 @@ def unpack_cors(data: bytes) -> tuple[CorsRule, ...]:
 
 
 # --- response headers -----------------------------------------------------------------------------
-def allow_all_rule(origin: str) -> CorsRule:
-    """The rule that MinIO mode applies to a request from ``origin`` if the bucket has no rules.
+def allow_all_rule(*origins: str) -> CorsRule:
+    """The rule that MinIO mode applies to requests from ``origins`` if the bucket has no rules.
 
-    It names the origin instead of ``*``, which browsers reject for requests with credentials.
+    It names the origins instead of ``*``, which browsers reject for requests with credentials.
     """
     return CorsRule(
-        origins=(origin,), methods=tuple(sorted(_METHODS)), headers=("*",), exposed=_EXPOSED
+        origins=origins, methods=tuple(sorted(_METHODS)), headers=("*",), exposed=_EXPOSED
     )
+
+
+def rule_for_minio_origins(patterns: Sequence[str]) -> CorsRule:
+    """Return a storable rule that allows no origin beyond MinIO's ``patterns``.
+
+    A rule has one wildcard, so a pattern with a ``?`` or a second ``*`` matches nothing.
+    """
+    parts = (pattern.partition("*") for pattern in patterns)
+    rule = allow_all_rule(*(head + star + tail.replace("*", "?") for head, star, tail in parts))
+    return replace(rule, exposed=tuple(name for name in rule.exposed if name != "*"))
 
 
 def preflight_headers(

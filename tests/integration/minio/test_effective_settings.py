@@ -279,13 +279,21 @@ def test_restore_keeps_an_issuer_off_that_a_stored_setting_turned_off(tmp_path):
     assert "CONFIG_URL has no HTTPS" in enabled.stdout
 
 
-def test_restored_origins_outlast_the_first_drive_and_bind_every_host(tmp_path):
+def test_origins_bind_a_restored_bucket_every_host_and_every_drive(tmp_path):
     server = Server(tmp_path, [tmp_path / "original"])
     backup = tmp_path / "backup"
     with server.serving(MINIO_API_CORS_ALLOW_ORIGIN="https://a.test") as s3:
         s3.create_bucket(Bucket="photos")
         done = sos("backup", "create", backup, "--data", server.drives[0], "--no-encryption")
         assert done.returncode == 0, done
+
+    server.drives = [tmp_path / "another"]
+    with server.serving():
+        admin = f"--admin=127.0.0.1:{server.admin_port}"
+        secret = {"SOS_ROOT_SECRET_KEY": server.store.secret_key}
+        done = sos("restore", backup, "--bucket=photos", "--into=photos", admin, **secret)
+        assert done.returncode == 0, done
+        assert observed(server.store)[1] == ["a"]
 
     assert sos("restore", backup, "--data", tmp_path / "host").returncode == 0
     config = load({"data": str(tmp_path / "host"), "s3-compat": "minio"}, environment={})

@@ -49,7 +49,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     runs: tuple[Run, ...]  # The base, and then the deltas from oldest to newest.
     master_key_ids: tuple[str, ...] = ()  # The keys that wrap its data keys and secrets.
     # The keys of MinIO's stored configuration that the node applied, named like their variables
-    # without ``MINIO_``. A value that may hold a secret is "". A restore only reports these keys.
+    # without ``MINIO_``. A value that may hold a secret is "". The CORS origins may also come
+    # from their variable.
     minio_settings: dict[str, str] = {}
 
     @property

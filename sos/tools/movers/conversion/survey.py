@@ -107,8 +107,8 @@ class Survey:
             message = (
                 "what `mc admin config` has stored for "
                 f"{', '.join(f'MINIO_{name}' for name in sorted(carried))} applies as if these "
-                "variables were set. A backup lacks these values, so also add them to the "
-                "server's variables"
+                "variables were set. A backup lacks the secrets among them, so also add "
+                "those to the server's variables"
             )
             self.findings.add(Finding(Fate.CHANGED, Subject.SETTING, "", message))
         for message in server_settings(self._source.files, request.minio_variables, carried):

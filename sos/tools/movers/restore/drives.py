@@ -22,7 +22,7 @@ from sos.base.limits import MIB
 from sos.base.reporting.status_warnings import WarningCode
 from sos.base.text.units import format_count
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
-from sos.config import loader, root_keys_file
+from sos.config import loader, restored_settings, root_keys_file
 from sos.net.address import Address
 from sos.status.drive_plan import REPLICAS, voter_count
 from sos.status.status_types import ClusterStatus
@@ -100,6 +100,8 @@ async def restore_drives(
             status = await store.wait(partial(remaining_repair, plan, lost_count), meter.begin)
             if plan.is_tight:
                 await _set_encoding_age(store.admin, secret, None)
+            for path in paths[1:]:
+                restored_settings.record_restrictions(path, manifest.minio_settings)
             meter.begin("stopping the drives")
     return _result(plan, status, lost_count)
 

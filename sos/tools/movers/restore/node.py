@@ -324,8 +324,6 @@ def _write_node(
         write_file(disk, path, root_keys_file.FILE_NAME, root_keys_file.render_file(pair))
     if formation.region != _DEFAULTS.region:
         write_file(disk, path, region_file.FILE_NAME, f"{formation.region}\n".encode())
-    if restrictions := restored_settings.restrictions_in(manifest.minio_settings):
-        content = restored_settings.render_file(restrictions)
-        write_file(disk, path, restored_settings.FILE_NAME, content)
+    restored_settings.record_restrictions(path, manifest.minio_settings)
     hit("restore.before_identity")
     directory.write_formed(cluster_id=formation.cluster_id, record=encode_formation(formation))

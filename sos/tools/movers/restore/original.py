@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from itertools import chain
 
 from sos.base.errors import StartRefused
 from sos.base.names.kms_key import KmsKey
+from sos.base.text.text_input import split_list
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import CANONICAL_ID, BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.store.row_reader import RowReader
+from sos.config.minio_settings import CORS_VARIABLE
 from sos.mirror.protection import NEVER_MIRRORED, plan_promotion, plan_removal
 from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.documents.cors import pack_cors, rule_for_minio_origins
 from sos.s3.protection.comparison import compare, lacking_restriction
 from sos.s3.protection.description import describe
 from sos.s3.protection.kms import policy_differences
@@ -53,6 +56,13 @@ class Original:
             self.protection = plan.protection
             self._unmirrored = plan.differences
             self._mirrored = MirrorProtection(rows, bucket, mirror).sources[-1]
+
+    def keep_origins(self, minio_settings: Mapping[str, str]) -> None:
+        """Turn the CORS origins of the backup's node into a rule, unless the bucket has rules."""
+        documents = self.protection.documents
+        if origins := split_list(minio_settings.get(CORS_VARIABLE, "")):
+            rules = {BucketSetting.CORS: pack_cors([rule_for_minio_origins(origins)])}
+            self.protection = self.protection.with_documents({**rules, **documents})
 
     def check_complete(self) -> None:
         """Raise StartRefused for a mirror that has no objects yet."""

@@ -22,7 +22,7 @@ from sos.base.limits import MIB
 from sos.blob.disks.record import RECORD_NAME
 from sos.cluster.bootstrap import only_member
 from sos.cluster.bootstrap.identity import IDENTITY_NAME, LOCK_NAME, PARTS, RESTORING_NAME
-from sos.config import region_file, root_keys_file
+from sos.config import region_file, restored_settings, root_keys_file
 from sos.config.data_path import check_data_path
 from sos.config.disk_sizes import DiskSizes, sizes_for
 from sos.config.model import TestConfig
@@ -38,6 +38,7 @@ _FILES: Final = (
     RECORD_NAME,
     only_member.MARK_NAME,
     region_file.FILE_NAME,
+    restored_settings.FILE_NAME,
     root_keys_file.FILE_NAME,
 )
 # The names that a restore creates. A repeated restore deletes nothing else.
