@@ -37,7 +37,11 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
-from sos.s3.access.policy.anonymous_only import with_former_limit, without_limit
+from sos.s3.access.policy.anonymous_only import (
+    with_denies_of_versions,
+    with_former_limit,
+    without_limit,
+)
 from sos.s3.access.policy.binding import bind_principals, shown_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.minio_bucket import from_minio
@@ -448,6 +452,8 @@ class SettingHandlers:
             data = translated
         if operation.setting is BucketSetting.POLICY:
             data = await _keeping_limit(exchange, bucket, data)
+            if self._settings.minio_compat:
+                data = with_denies_of_versions(data, bucket)
         document = kind.to_stored(data, bucket, self._settings.minio_compat)
         if operation.setting is BucketSetting.POLICY:
             document = await _bound_policy(exchange, bucket, document)

@@ -122,15 +122,20 @@ ONLY_SOS_ALLOWS = {
     "a user's policy does not cover a public bucket": lambda c: (
         c.is_signed and (c.is_open_to_anyone or c.request in ("copy", "put with tags")) and c.public
     ),
-    "a bucket policy denies only one of": lambda c: (
-        not (c.is_signed or c.is_imported) and has_only(c.public, "Deny", c.other_form, c.action)
+    "a bucket policy denies only `s3:GetObjectVersion`": lambda c: (
+        not (c.is_signed or c.is_imported)
+        and has_only(c.public, "Deny", "GetObjectVersion", c.action)
     ),
     "a missing key that the caller may list": lambda c: "missing" in c.request and c.may_list,
     "the operator `Null`": has_null,
 }
 ONLY_MINIO_ALLOWS = {
     "a bucket policy has a Deny": lambda c: (
-        c.is_signed and has(c.public, "Deny", c.action, *["GetObject"] * (c.request == "copy"))
+        c.is_signed
+        and (
+            has(c.public, "Deny", c.action, *["GetObject"] * (c.request == "copy"))
+            or ("Version" in c.action and has(c.public, "Deny", c.other_form))
+        )
     ),
     "a bucket policy allows ": lambda c: (
         not c.is_signed and has_only(c.public, "Allow", c.other_form, c.action)
@@ -225,6 +230,25 @@ def test_every_difference_is_in_the_guide(minio, root):
 @pytest.fixture(params=["minio", "root"])
 def server(request):
     return request.getfixturevalue(request.param)
+
+
+def test_naming_a_version_does_not_avoid_a_public_deny(server):
+    s3 = server.client()
+    s3.create_bucket(Bucket="partly")
+    for key in ("k", "private/k"):
+        s3.put_object(Bucket="partly", Key=key)
+    public = allow("s3:*", f"{ARN}partly/*", Principal="*")
+    actions = ["s3:GetObject", "s3:DeleteObject"]
+    deny = allow(actions, f"{ARN}partly/private/*", Principal="*", Effect="Deny", Sid="Private")
+    s3.put_bucket_policy(Bucket="partly", Policy=policy(public, deny))
+    stored = s3.get_bucket_policy(Bucket="partly")["Policy"]
+    s3.put_bucket_policy(Bucket="partly", Policy=stored)
+
+    again = s3.get_bucket_policy(Bucket="partly")["Policy"]
+    assert len(json.loads(again)["Statement"]) == len(json.loads(stored)["Statement"])
+    lines = ("GET /k", "GET /private/k", "DELETE /private/k")
+    found = [send(server, "partly", f"{line}?versionId=null", is_signed=False) for line in lines]
+    assert found == [200, 403, 403]
 
 
 def test_reader_sees_a_missing_key_and_copies_tags(server):

@@ -49,6 +49,11 @@ def denies_of_versions(stored: bytes, bucket: str) -> list[Row]:
     In MinIO, a Deny of an action also covers its counterpart for versions. SOS needs an explicit
     statement wherever a public Allow would otherwise open the versions.
     """
+    return [for_anonymous(row) for row in _implied_denies(stored, bucket)]
+
+
+def _implied_denies(stored: bytes, bucket: str) -> list[Row]:
+    """Repeat each public Deny for the publicly allowed actions that it covers only in MinIO."""
     statements = parse_bucket_policy(stored, bucket).statements
     public = [statement for statement in statements if statement.principals is None]
     allows = [statement for statement in public if statement.effect is Effect.ALLOW]
@@ -58,8 +63,27 @@ def denies_of_versions(stored: bytes, bucket: str) -> list[Row]:
     for deny in (statement for statement in public if statement.effect is Effect.DENY):
         uncovered = [name for name in allowed if not deny.covers(name)]
         if missed := [name for name in uncovered if covers_in_minio(deny, name)]:
-            rows.append(for_anonymous(load_policy_json(deny.text.encode()) | {"Action": missed}))
+            rows.append(load_policy_json(deny.text.encode()) | {"Action": missed})
     return rows
+
+
+def with_denies_of_versions(data: bytes, bucket: str) -> bytes:
+    """Keep a public Allow from opening, by version id, what a Deny closes. MinIO does the same.
+
+    A Deny of only the action for versions stays as it is, because it is meant to hide old versions.
+
+    Raises: PolicyTooLarge, MalformedPolicy.
+    """
+    stored = normalize_policy(data, bucket, minio_compat=True)
+    document = load_minio_policy(data)
+    rows = statements_of(document)
+    added = []
+    for row in _implied_denies(stored, bucket):
+        row.pop("Sid", None)
+        row["Action"] = [action for action in row["Action"] if "version" in action]
+        if row["Action"] and not _is_among(row, rows):
+            added.append(row)
+    return serialize_policy(document | {"Statement": rows + added}) if added else data
 
 
 def without_limit(shown: bytes) -> bytes:
