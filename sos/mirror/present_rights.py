@@ -1,7 +1,8 @@
 """Fetches the current rights from a mirror's source, or else reports the age of the stored ones.
 
-The fetched rights are only compared. They are never stored or applied, because an operator may have
-paused the mirror to keep a damaged source away from it. All ages use this cluster's clock.
+The fetched rights are never stored or applied, because an operator may have paused the mirror to
+keep a damaged source away from it. They are compared, and they limit what a promotion publishes.
+All ages use this cluster's clock.
 """
 
 from __future__ import annotations

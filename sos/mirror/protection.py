@@ -32,6 +32,7 @@ from sos.s3.protection.mirrors import (
     source_drops_leading_slash,
 )
 from sos.s3.protection.shared_denies import shared_denies
+from sos.s3.protection.withdrawn_grants import without_withdrawn_grants
 from sos.shared.differences import (
     AspectDifference,
     Consequence,
@@ -101,13 +102,20 @@ def plan_promotion(
     ``has_level`` says that every member supports feature level 15. With ``kms_key``, the plan
     also compares the name of this cluster's key with the source's.
 
-    The bucket always gets the settings that the mirror has stored. The plan compares them with
-    ``present``, a newly fetched state of the source, or else with the newest stored state.
+    The bucket gets the settings that the mirror has stored, except for public grants that
+    ``present``, a newly fetched state of the source, has withdrawn. The plan compares the result
+    with ``present``, or else with the newest stored state.
     """
     sides = _sides(view, mirror)
-    if has_level and sides.sources:
-        return _plan(sides, sides.promoted(allows_namesakes=allows_namesakes), present, kms_key)
-    return _plan(sides, sides.at_level_14(promotes=True), present, kms_key)
+    if not (has_level and sides.sources):
+        return _plan(sides, sides.at_level_14(promotes=True), present, kms_key)
+    promoted = sides.promoted(allows_namesakes=allows_namesakes)
+    steps: list[str] = []
+    if present:
+        source = protection_of(present, mirror.bucket)
+        promoted, steps = without_withdrawn_grants(promoted, source=source, own=sides.lasting)
+    plan = _plan(sides, promoted, present, kms_key)
+    return plan._replace(changes=plan.changes + steps)
 
 
 def plan_removal(view: RowReader, mirror: MirrorRecord, *, has_level: bool = True) -> Plan:

@@ -249,6 +249,51 @@ def test_a_bucket_that_became_private_during_a_round_is_promoted_as_private(site
     assert http_status(f"{sites.target.nodes[0].endpoint}/{bucket}") == 403
 
 
+@pytest.mark.parametrize("closing", ["none", "policy", "block", "deny"])
+def test_a_promotion_withholds_a_public_statement_that_the_source_withdrew(sites, bucket, closing):
+    s3, url = sites.source_s3, f"{sites.target.nodes[0].endpoint}/{bucket}/key"
+    s3.delete_public_access_block(Bucket=bucket)
+    put_policy(s3, bucket, statement("Allow"))
+    follow(sites, bucket)
+    rows(sites, "pause", bucket)
+    if closing == "policy":
+        s3.delete_bucket_policy(Bucket=bucket)
+    elif closing == "block":
+        block = {"RestrictPublicBuckets": True}
+        s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
+    elif closing == "deny":
+        anonymous = {"StringEquals": {"aws:PrincipalType": "Anonymous"}}
+        put_policy(s3, bucket, statement("Allow"), statement("Deny", Condition=anonymous))
+
+    (row,) = rows(sites, "promote", bucket, "--yes")
+
+    assert http_status(url) == (200 if closing == "none" else 403)
+    steps = [change for change in row["changes"] if change.startswith("withhold")]
+    assert len(steps) == (closing != "none")
+    for step in steps:
+        assert "PutBucketPolicy" in step
+        put_policy(sites.target_s3, bucket, json.loads(step[step.index("{") :]))
+        assert http_status(url) == 200
+
+
+@pytest.mark.parametrize("closing", ["none", "acl", "block"])
+def test_a_promotion_withholds_a_public_acl_that_the_source_withdrew(sites, bucket, closing):
+    s3, url = sites.source_s3, f"{sites.target.nodes[0].endpoint}/{bucket}"
+    put_public_acl(s3, bucket)
+    follow(sites, bucket)
+    rows(sites, "pause", bucket)
+    if closing == "acl":
+        s3.put_bucket_acl(Bucket=bucket, ACL="private")
+    elif closing == "block":
+        block = {"IgnorePublicAcls": True}
+        s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration=block)
+
+    (row,) = rows(sites, "promote", bucket, "--yes")
+
+    assert http_status(url) == (200 if closing == "none" else 403)
+    assert ("PutBucketAcl: READ to AllUsers" in str(row["changes"])) is (closing != "none")
+
+
 def test_policies_that_are_too_large_together_close_the_bucket_until_it_is_repaired(sites, bucket):
     follow(sites, bucket)
     for s3, letter in ((sites.source_s3, "a"), (sites.target_s3, "b")):

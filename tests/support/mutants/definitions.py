@@ -1551,7 +1551,7 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "plan_promotion",
-                "_plan(sides, sides.promoted(...), present, kms_key)",
+                "_plan(sides, promoted, present, kms_key)",
                 "(plan := ORIGINAL)._replace("
                 "handover=replace(plan.handover, pauses_lifecycle=False))",
             )
