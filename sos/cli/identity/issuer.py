@@ -61,7 +61,7 @@ _OPTIONS: Final = (
     one_value_option(
         "--match-policy-names/--no-match-policy-names",
         default=None,
-        help="Also give each group the policy of its own name, whatever is mapped (the default).",
+        help="Also give each group the policy of its own name, whatever is mapped.",
     ),
 )
 
