@@ -369,7 +369,8 @@ def remove_access(
         if prefixes and error.code == Code.INVALID_REQUEST:  # An older node refuses the argument.
             fail(f"nothing was changed, and --prefix needs a node of this release: {error.cause}")
         if error.code == Code.NO_SUCH_ENTITY and (rights := _rights(client, kind, [name])[0]):
-            fail(f"{error.cause} The {kind} may now: {remaining_text(rights[name])}")
+            subject = "Without assuming a role, the user" if kind is USER else f"The {kind}"
+            fail(f"{error.cause} {subject} may now: {remaining_text(rights[name])}")
         raise
     message = f"removed grants from {kind} {name}"
     if kind is GROUP:
