@@ -158,9 +158,6 @@ def test_default_boto3_presigns_with_v2(store, style):
     got = store.send("GET", get)
     assert (got.body, got.header("content-disposition")) == (b"new", name)
     assert (got.header("content-type"), got.header("x-amz-meta-a")) == ("a/b", "x y")
-    for operation in ("list_objects", "list_objects_v2", "list_object_versions"):
-        listing = s3.generate_presigned_url(operation, {"Bucket": store.bucket, "Prefix": "k"})
-        assert b"<Key>k</Key>" in store.send("GET", listing).body
     assert store.post(s3.generate_presigned_post(store.bucket, "k")).status == 204
     assert store.read() == b"new"
 
@@ -187,20 +184,16 @@ def test_the_holder_of_a_v2_url_cannot_add_parameters(store, v2, added):
     assert store.read() == b"old"
 
 
-@pytest.mark.parametrize("operation", ["list_objects_v2", "list_object_versions"])
-def test_the_holder_of_a_v2_listing_cannot_ask_for_metadata(tmp_path, operation):
-    settings = S3Settings(minio_compat=True)
-    with serve(tmp_path, settings=settings) as endpoint, endpoint.client() as raw:
-        store = Store(endpoint, raw)
-        raw.request("PUT", store.path, headers={"x-amz-meta-note": "confidential"})
-        s3 = make_client(f"http://{raw.authority}")
-        url = s3.generate_presigned_url(operation, {"Bucket": store.bucket})
-        assert b"<Key>k</Key>" in store.send("GET", url).body
-
-        refused = store.send("GET", f"{url}&metadata=true")
-
-        assert b"confidential" not in refused.body
+@pytest.mark.parametrize(
+    "operation",
+    ["list_objects", "list_objects_v2", "list_object_versions", "list_multipart_uploads"],
+)
+def test_the_holder_of_a_v2_url_cannot_list_another_prefix(store, v2, operation):
+    url = v2.generate_presigned_url(operation, {"Bucket": store.bucket, "Prefix": "shared"})
+    for sent in (url, url.replace("prefix=shared", "prefix="), f"{url}&metadata=true"):
+        refused = store.send("GET", sent)
         assert (refused.status, b"AWS4-HMAC-SHA256" in refused.body) == (403, True)
+    getattr(v2, operation)(Bucket=store.bucket)  # A signature in a header is not handed out.
 
 
 def test_the_holder_of_a_v2_url_cannot_replace_an_empty_signed_value(store, v2):

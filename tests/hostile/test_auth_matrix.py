@@ -237,6 +237,9 @@ def test_owner_is_authenticated_on_every_read_route(client: RawClient) -> None:
 
 
 # --- the matrix: every kind of request, by every kind of credential -------------------------------
+LISTINGS = {"ListObjects", "ListObjectsV2", "ListObjectVersions", "ListMultipartUploads"}
+
+
 def expected(kind: str, form: str) -> tuple[int, str]:
     """Return the status and error code that valid credentials of this form get."""
     route = ROUTES[kind]
@@ -250,6 +253,8 @@ def expected(kind: str, form: str) -> tuple[int, str]:
     if form in SIGV2 and any(name in SELECTORS - V2_SIGNED for name, _ in route.query):
         return 403, "AccessDenied"
     if form in SIGV2 and route.path.startswith(TAGS_PATH):
+        return 403, "AccessDenied"
+    if form == "SigV2 in the query" and kind in LISTINGS:
         return 403, "AccessDenied"
     if form in NEVER:
         return 400, NEVER[form]
@@ -317,7 +322,8 @@ def test_sigv2_url_grants_no_sub_resource(endpoint, client):
                 ("Signature", signature),
             )
             route = Route(method=method, path=path, status=0, query=query)
-            assert method != "GET" or _plain(client, route).status == 200
+            if method == "GET":  # The signature is valid, but no such URL may list a bucket.
+                assert _plain(client, route).status == (200 if path.endswith(KEY) else 403)
             for selector in SELECTORS:
                 answer = _plain(client, replace(route, query=(*query, (selector, ""))))
                 assert answer.status in (403, 405), (method, path, selector, answer)

@@ -37,7 +37,7 @@ from sos.s3.errors import (
 )
 from sos.s3.http.head import RequestHead, has_sigv2_query, printable, query_headers
 from sos.s3.routing.addressing import host_bucket
-from sos.s3.routing.declaration import Resource
+from sos.s3.routing.declaration import KeyScope, Resource
 from sos.s3.routing.target import Target
 from sos.s3.settings import S3Settings
 from sos.shared.dates import format_iso
@@ -110,10 +110,11 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
         raise AccessDenied(message="Tigris's headers need a signature with AWS4-HMAC-SHA256.")
     presigned = not headers.get("authorization")
     if presigned:
-        if not target.key and "metadata" in head.params:  # MinIO's listing with metadata and tags.
+        # The holder of a URL for one prefix could remove the prefix, and list the whole bucket.
+        if target.declaration and target.declaration.key_scope is KeyScope.LISTING:
             raise AccessDenied(
-                message="Signature Version 2 does not sign the parameter 'metadata'."
-                " Please use AWS4-HMAC-SHA256."
+                message="Signature Version 2 does not sign the parameters of a listing."
+                " Please presign it with AWS4-HMAC-SHA256."
             )
         headers = query_headers(head) | headers
         _refuse_unsigned_values(head, headers)
