@@ -8,6 +8,7 @@ from typing import Final
 
 from sos.base.text.durations import describe_duration
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS, SETTINGS
+from sos.catalog.schema.buckets.lifecycle import unpack_rules
 from sos.catalog.schema.buckets.object_lock import unpack_retention
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.buckets.website import unpack_website
@@ -18,6 +19,7 @@ from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
+from sos.s3.documents.cors import unpack_cors
 from sos.s3.protection.guards import (
     ANY_IDENTITY,
     fallbacks_of,
@@ -417,6 +419,24 @@ def _lifecycle_pause(old: _Side, new: _Side) -> Iterator[_Finding]:
         yield Consequence.MORE_DELETABLE, f"The original has paused its rules. {advice}"
 
 
+def _lifecycle(old: _Side, new: _Side) -> Iterator[_Finding]:
+    before, after = (side.documents.get(BucketSetting.LIFECYCLE) for side in (old, new))
+    rules = unpack_rules(before) if before else ()
+    expires_more = after and any(
+        rule.is_enabled and rule not in rules for rule in unpack_rules(after)
+    )
+    for _, message in _compare_whole_value("lifecycle", old, new):
+        yield Consequence.MORE_DELETABLE if expires_more or not before else _STRICTER, message
+
+
+def _cors(old: _Side, new: _Side) -> Iterator[_Finding]:
+    before, after = (side.documents.get(BucketSetting.CORS) for side in (old, new))
+    rules = unpack_cors(before) if before else ()
+    allows_more = after and any(rule not in rules for rule in unpack_cors(after))
+    for consequence, message in _compare_whole_value("cors", old, new):
+        yield _OPEN if allows_more else consequence, message
+
+
 def _owner(old: _Side, new: _Side) -> Iterator[_Finding]:
     before = old.protection.owner_name
     after = new.protection.owner_name
@@ -482,6 +502,8 @@ _COMPARISONS: Final = {
     "public_access_block": _public_access_block,
     "ownership": _ownership,
     "versioning": _versioning,
+    "cors": _cors,
+    "lifecycle": _lifecycle,
     "lifecycle_pause": _lifecycle_pause,
     "owner": _owner,
     "history": _history,

@@ -174,6 +174,21 @@ def test_rule_that_the_source_has_dropped_expires_nothing(old, new, bucket, run,
     assert run("--strict")["problems"] == []
 
 
+def test_rule_that_the_source_has_added_stops_no_object(old, bucket, run):
+    old.create_bucket(Bucket=bucket)
+    put_expiry(old, bucket, 9)
+    run()
+    (rule,) = old.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+    rules = {"Rules": [rule, rule | {"ID": "soon", "Expiration": {"Days": 1}}]}
+    old.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=rules)
+    old.put_object(Bucket=bucket, Key="k")
+
+    report = run()
+
+    assert (problems(report), report["totals"]["copied"]) == ([("conflict", "")], 1)
+    assert run_printed(report) == 0
+
+
 def test_pause_and_first_deny_are_added_before_the_objects(source, node, old, new, bucket, run):
     old.create_bucket(Bucket=bucket)
     put_expiry(old, bucket, 1)

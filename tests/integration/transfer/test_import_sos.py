@@ -120,10 +120,9 @@ def test_settings_that_the_source_has_removed_are_reported(source, node):
     report = import_report(node, source.endpoint, KEYS, "removed")
 
     assert problems(report) == [("bucket", "")]
-    assert "by its acl, lifecycle, policy." in str(report["problems"])
+    assert "by its acl, cors, lifecycle, policy." in str(report["problems"])
     report = import_report(node, source.endpoint, KEYS, "removed", "--allow-more-open")
-    assert problems(report) == [("conflict", "")]
-    assert "--replace cors" in str(report["problems"])
+    assert report["problems"] == []
     remove_settings(s3_client(node))
     assert import_report(node, source.endpoint, KEYS, "removed")["problems"] == []
 
