@@ -67,7 +67,7 @@ async def manage_own_keys(call: Call, body: ops.OwnAction) -> Response:
 async def show_rights(call: Call, body: ops.Subjects) -> ops.RightsByName:
     """Return `rights` by name, each with `lines`, `can_destroy_history` and `policies`.
 
-    The lines omit what everyone may read. `note` names the buckets that are not private.
+    The lines omit what everyone may read. `note` says what everyone may do, and where.
     `denied_first` has the names whose first line grants nothing, as for a suspended user.
     """
     identities = await call.stores.identities()

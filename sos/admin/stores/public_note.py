@@ -13,13 +13,14 @@ from typing import Final
 from sos.admin.stores.object_acls import QUICK_ROWS, search_object_acls
 from sos.catalog.schema.model import NOBODY
 from sos.catalog.store.views import ViewSource
-from sos.s3.access.exposure import ExposureKind, ObjectAcls, exposure_of
+from sos.s3.access.exposure import ExposureKind, ObjectAcls, exposure_of, public_abilities
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.principal import principal_of
 from sos.s3.access.public_read import public_access
 from sos.s3.access.rules_index import IndexEntry, RulesIndex
 
 _NAMES_MAX: Final = 20
+_READ: Final = "read what is public"
 # The work for one note. Buckets beyond it are reported as not examined.
 _ROWS_MAX: Final = 25 * QUICK_ROWS
 _EVALUATIONS_MAX: Final = 1000  # of rules that differ in more than the bucket's name
@@ -29,7 +30,7 @@ async def public_note(store: ViewSource, buckets: RulesIndex, now_ms: int) -> st
     """Name the buckets that `sos bucket list` does not call private. Lists of rights omit them."""
     survey = _Survey(store, context_of_time(now_ms))
     with_grants = buckets.affecting(principal_of(NOBODY, ""))
-    public = []
+    public: dict[str, list[str]] = {_READ: []}  # The names, by what everyone may do.
     unchecked = []
     for name, entry in buckets.entries.items():
         if name not in with_grants and not entry.rules.has_acls:
@@ -38,11 +39,14 @@ async def public_note(store: ViewSource, buckets: RulesIndex, now_ms: int) -> st
         if kind == "unchecked":
             unchecked.append(name)
         elif kind != "private":
-            public.append(name)
+            for rights in await survey.rights(entry):
+                public.setdefault(rights, []).append(name)
         await asyncio.sleep(0)
-    sentences = []
-    if public:
-        sentences.append(f"Everyone may also read what is public in: {_listed(public)}")
+    sentences = [
+        f"Everyone may also {rights} in: {_listed(names)}"
+        for rights, names in public.items()
+        if names
+    ]
     if unchecked:
         sentences.append(f"Not fully examined for public access: {_listed(unchecked)}")
     return ". ".join(sentences)
@@ -55,14 +59,31 @@ class _Survey:
         self._store = store
         self._context = context
         self._rows_left = _ROWS_MAX
+        self._objects: dict[str, ObjectAcls] = {}  # By the bucket's name.
         # By the fingerprint of the rules, and by what the search of the objects has found.
         self._kinds: dict[tuple[bytes, bool, bool], ExposureKind] = {}
+        self._abilities: dict[bytes, tuple[str, ...]] = {}  # By the fingerprint of the rules.
 
     async def exposure(self, entry: IndexEntry) -> ExposureKind:
         kind = self._evaluate(entry, ObjectAcls())
         if kind != "private" or not entry.rules.has_acls:
             return kind
         return self._evaluate(entry, await self._search(entry))
+
+    async def rights(self, entry: IndexEntry) -> list[str]:
+        """Say what everyone may do in a bucket that is not private."""
+        if entry.fingerprint not in self._abilities:
+            self._abilities[entry.fingerprint] = public_abilities(entry.rules, self._context)
+        abilities = self._abilities[entry.fingerprint]
+        is_readable = "read" in abilities or await self._has_public_object(entry)
+        others = [word for word in abilities if not (is_readable and word in ("list", "read"))]
+        rights = [_READ] if is_readable else []
+        if others:
+            rights.append(" and ".join(others))
+        return rights or ["use other operations"]
+
+    async def _has_public_object(self, entry: IndexEntry) -> bool:
+        return entry.rules.has_acls and bool((await self._search(entry)).public_key)
 
     def _evaluate(self, entry: IndexEntry, objects: ObjectAcls) -> ExposureKind:
         cache_key = entry.fingerprint, bool(objects.public_key), objects.is_complete
@@ -77,6 +98,11 @@ class _Survey:
         return self._kinds[cache_key]
 
     async def _search(self, entry: IndexEntry) -> ObjectAcls:
+        if entry.rules.name not in self._objects:
+            self._objects[entry.rules.name] = await self._search_within_budget(entry)
+        return self._objects[entry.rules.name]
+
+    async def _search_within_budget(self, entry: IndexEntry) -> ObjectAcls:
         if self._rows_left <= 0:
             return ObjectAcls(is_complete=False)
         with self._store.view() as view:

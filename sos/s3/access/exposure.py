@@ -31,6 +31,12 @@ _ANONYMOUS: Final = principal_of(NOBODY, "")
 _ANY_ACCOUNT: Final = Principal(AccountId("?"), frozenset({"?"}))
 _EVALUATIONS_MAX: Final = 200  # Each one resolves the whole policy for a key.
 _SAMPLES_MAX: Final = 32
+_ABILITIES: Final = {
+    "list": "ListObjectsV2",
+    "read": "GetObject",
+    "write": "PutObject",
+    "delete": "DeleteObject",
+}
 
 ExposureKind = Literal["private", "public", "public objects", "conditional", "unchecked"]
 
@@ -120,6 +126,17 @@ def exposure_of_settings(protection: BucketProtection) -> Exposure:
     rules = rules_in(stored, name, stored(BucketSetting.POLICY))
     rules = rules._replace(drops_leading_slash=stored(BucketSetting.LEADING_SLASH) is not None)
     return exposure_of(rules, public_access(stored, name), ObjectAcls(), {})
+
+
+def public_abilities(rules: BucketRules, context: Mapping[str, str]) -> tuple[str, ...]:
+    """Return which of list, read, write and delete the bucket's own rules open to everyone."""
+    summaries = [_summary(principal, context) for principal in (_ANONYMOUS, _ANY_ACCOUNT)]
+    target = Target(rules.name)
+    return tuple(
+        word
+        for word, operation in _ABILITIES.items()
+        if any(summary.allows(operation, target, rules, always=False) for summary in summaries)
+    )
 
 
 def _bucket_findings(

@@ -1,5 +1,8 @@
 """`sos bucket show` has every setting and who has access, and `sos key list` is true."""
 
+import json
+import re
+
 import pytest
 
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
@@ -212,3 +215,20 @@ def test_removal_names_public_access(sos, name):
     sos(f"user create {name} --bucket {name} --access read")
     report = sos(f"user remove-access {name} --bucket {name}")
     assert name in report.partition("Everyone may also read")[2]
+
+
+@pytest.mark.parametrize(
+    ("actions", "rights"),
+    [
+        (["s3:PutObject", "s3:DeleteObject"], {"write and delete"}),
+        (["s3:GetObject", "s3:PutObject"], {"read what is public", "write"}),
+    ],
+)
+def test_note_says_what_everyone_may_do(sos, root, name, actions, rights):
+    sos(f"bucket create {name}")
+    root.s3("DELETE", name, query="publicAccessBlock")
+    grant = {"Principal": "*", "Action": actions, "Resource": f"arn:aws:s3:::{name}/*"}
+    document = json.dumps({"Version": "2012-10-17", "Statement": [{"Effect": "Allow", **grant}]})
+    assert root.s3("PUT", name, query="policy", body=document).status == 204
+    sentences = re.findall(r"Everyone may also ([a-z ]+) in: ([^.\n]+)", sos("key list"))
+    assert {words for words, names in sentences if name in names.split(", ")} == rights

@@ -4,13 +4,14 @@ As the manual says, they omit the ACLs of objects, and name public buckets only 
 """
 
 import json
+import re
 
 from tests.support.rights import claims
 from tests.support.rights.callers import ANONYMOUS
 from tests.support.rights.probes import ACL_OBJECTS
 from tests.support.rights.steps import ROOT, TEAM
 
-_PUBLIC_NOTE = "Everyone may also read what is public in: "
+_PUBLIC_NOTE = re.compile(r"Everyone may also [a-z ]+ in: (.+?)(?:\. |$)", re.MULTILINE)
 
 
 def change_access(site, world):
@@ -26,7 +27,7 @@ def change_access(site, world):
 
 def public_in_note(printed):
     """Return the buckets that the note below a list calls public."""
-    return printed.partition(_PUBLIC_NOTE)[2].strip().partition(". ")[0].split(", ")
+    return [name for names in _PUBLIC_NOTE.findall(printed) for name in names.split(", ")]
 
 
 def check_lists(observation, may_now):
