@@ -135,7 +135,7 @@ def _keep_all(context: click.Context, _: click.Parameter, given: tuple[str, ...]
     metavar="FILE",
     type=UserPath(readable=False),
     help="The backup's master keys, instead of SOS_MASTER_KEY or MINIO_KMS_SECRET_KEY. Several "
-    "drives need them. A single node uses them only to write root-keys.",
+    "drives need them. A single node only checks them.",
 )
 @click.option(
     "--master-key-command",

@@ -140,7 +140,7 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
     if node.has_root_keys_file:
         yield f"The keys are those of the backup. The root keys are in {node.data}/root-keys."
     else:
-        yield "The keys are those of the backup. Without the master key, root-keys was not written."
+        yield f"The keys are those of the backup. The running node has {node.data}/root-keys."
     yield "Keys that were revoked or rotated after the backup are valid again: revoke them again."
     yield "Users and policies are as in the backup too. Temporary credentials must be renewed."
     yield from _describe_pause(node)

@@ -83,8 +83,8 @@ def test_every_restore_makes_another_cluster(sites):
 
 @pytest.mark.parametrize("state", ["never started", "stopped", "address taken over"])
 def test_the_directory_of_a_copy_never_changes_the_original(sites, tmp_path, state):
-    for name in ("identity", "root-keys"):
-        shutil.copy(sites.root / "unstarted" / name, tmp_path)
+    shutil.copy(sites.root / "unstarted" / "identity", tmp_path)
+    shutil.copy(sites.original.data / "root-keys", tmp_path)  # A copy has the same keys.
     if state == "stopped":
         address = f"127.0.0.1:{free_ports(1)[0]}"
         urls = dict.fromkeys(("admin_url", "s3_url"), f"http://{address}")
@@ -124,7 +124,8 @@ def test_the_directory_overrides_sos_admin_of_another_cluster_with_a_warning(sit
 
 def test_a_stale_sos_admin_never_changes_another_cluster_than_that_of_the_directory(sites):
     line = f"bucket create stray --data {sites.root / 'unstarted'}"
-    assert "does not belong" in sites.run(line, 1, SOS_ADMIN=f":{sites.original.admin_port}").err
+    done = sites.run(line, 1, SOS_ADMIN=f":{sites.original.admin_port}", **SECRET)
+    assert "does not belong" in done.err
     assert "stray" not in sites.run("bucket list", **SECRET).out
 
 
@@ -209,7 +210,7 @@ def test_a_restore_reads_minios_variables(sites, tmp_path):
     assert f"sos minio server {data}\n" in advice
     assert f"replace the backup's root user, {ROOT_ACCESS_KEY}" in advice
     assert f"sos lifecycle resume --data {data}" in advice
-    assert ROOT_SECRET_KEY in (data / "root-keys").read_text()
+    assert f"{data}/root-keys" in advice
 
 
 @pytest.mark.parametrize("line", ["user list", "bucket history photos"])

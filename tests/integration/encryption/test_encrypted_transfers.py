@@ -131,11 +131,12 @@ def test_restored_node_needs_the_master_key_only_to_start(source, backup, tmp_pa
 
         node.environment = SUPERSET | {"SOS_MASTER_KEY": MASTER_KEY}
         cluster.start()
+        assert ROOT_SECRET_KEY in (node.data / "root-keys").read_text()
         for mode in MODES:
             assert read(node, "mixed", mode) == read(source, "mixed", mode)
 
 
-def test_restore_checks_a_given_master_key_and_writes_the_root_keys(backup, tmp_path):
+def test_restore_checks_a_given_master_key_and_keeps_the_root_secret_sealed(backup, tmp_path):
     data, key_file = tmp_path / "data", tmp_path / "master.key"
     for wrong, message in ((OTHER_KEY, f"needs master key {KEY_ID}"), ("abc", "64 hex digits")):
         done = sos("restore", backup, "--data", data, SOS_MASTER_KEY=wrong)
@@ -144,7 +145,8 @@ def test_restore_checks_a_given_master_key_and_writes_the_root_keys(backup, tmp_
     key_file.write_text(f"{OTHER_KEY}\n{MASTER_KEY}\n")
     sos_json("restore", backup, "--data", data, "--master-key-file", key_file)
 
-    assert ROOT_SECRET_KEY in (data / "root-keys").read_text()
+    files = [path for path in data.rglob("*") if path.is_file()]
+    assert not any(ROOT_SECRET_KEY.encode() in path.read_bytes() for path in files)
 
 
 def test_restored_bucket_keeps_each_mode(source, backup):

@@ -162,8 +162,9 @@ def test_restore_takes_the_command_as_a_flag_or_a_variable(tmp_path):
     flag = f"--master-key-command={program.command} {TOKEN}"
     variable = {"SOS_MASTER_KEY_COMMAND": program.command}
     assert restore("by-flag", flag).returncode == restore("by-variable", **variable).returncode == 0
-    for name in ("by-flag", "by-variable"):
-        assert ROOT_SECRET_KEY in (tmp_path / name / "root-keys").read_text()
+    program.write(f"echo {NEW_KEY}")
+    for done in (restore("wrong", flag), restore("wrong", **variable)):
+        assert f"needs master key {OLD_ID}" in done.stderr
     program.write(FAILURE)
     for done, cause in (
         (restore("refused", flag), f"{program.path}: exited with 3"),

@@ -27,7 +27,6 @@ from sos.catalog.rules.history.schedules import expires_history
 from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.model import AccessKeyRecord, BucketSetting, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
-from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.schema.tables import PLACEMENT
 from sos.catalog.store.environment import make_generation, write_pointer
 from sos.cluster.bootstrap.identity import (
@@ -81,7 +80,7 @@ _DEFAULTS: Final = S3Config(superset=False, new_bucket_acl="enforced", any_regio
 
 @value()
 class NodeRequest:
-    """The node to build. ``master_keys`` may be empty: they only serve to write `root-keys`."""
+    """The node to build. ``master_keys`` may be empty: they are only checked."""
 
     data: str
     name: str
@@ -136,7 +135,6 @@ async def restore_node(
     SosError, OSError.
     """
     name = request.name
-    master_keys = request.master_keys
     check_request(manifest, request)
     target = Target(request.data, manifest.backup_id)
     disks = BlobDisks(target, request.blob_dirs, node=name, reuses=request.reuses_disks)
@@ -188,8 +186,6 @@ async def restore_node(
                     differences = changes.differences(rows)
                     differences += in_bucket("", lacking_minio_settings(manifest.minio_settings))
                     warnings = changes.warnings() + disks.set_aside(rows.has_blob_file)
-            if master_keys.key_ids():
-                root = with_plain_secret(root, master_keys)
             meter.begin("syncing the disk")
             write_pointer(catalog, _GENERATION)
             _write_node(target, identity, cluster, root, manifest)
@@ -322,6 +318,8 @@ def _write_node(
     if root.secret_key:
         pair = root_keys_file.RootPair(root.access_key, root.secret_key)
         write_file(disk, path, root_keys_file.FILE_NAME, root_keys_file.render_file(pair))
+    else:  # The secret is sealed, and must stay so on disk. The node provides it while it runs.
+        write_file(disk, path, root_keys_file.PENDING_NAME, b"")
     if formation.region != _DEFAULTS.region:
         write_file(disk, path, region_file.FILE_NAME, f"{formation.region}\n".encode())
     restored_settings.record_restrictions(path, manifest.minio_settings)

@@ -40,6 +40,7 @@ _FILES: Final = (
     region_file.FILE_NAME,
     restored_settings.FILE_NAME,
     root_keys_file.FILE_NAME,
+    root_keys_file.PENDING_NAME,
 )
 # The names that a restore creates. A repeated restore deletes nothing else.
 _WRITTEN: Final = frozenset({*PARTS, *_FILES, *(f"{name}.tmp" for name in _FILES)})
