@@ -133,7 +133,6 @@ SNAPSHOT: Final = _SnapshotName(Names.SNAPSHOTS)
 NEW_SNAPSHOT: Final = _SnapshotName()
 RESOURCE: Final = _Resource(Names.BUCKETS)
 KEY_TEXT: Final = _KeyText()
-KEY_TEXT_OR_EMPTY: Final = KEY_TEXT
 
 
 def refuse_ambiguous_pairs(buckets: tuple[str, ...], prefixes: tuple[str, ...]) -> None:

@@ -149,8 +149,6 @@ def create(
 
     If the bucket is created but history cannot be turned on, the exit code is 1.
     """
-    if account == "":
-        raise click.UsageError("--account is empty: leave it out for the root account")
     body = NewBucket(name, account or ROOT_ACCOUNT)
     if has_history and keep_s is None:
         keep_s = HISTORY_DEFAULT_S

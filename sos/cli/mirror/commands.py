@@ -42,7 +42,6 @@ from sos.cli.credentials import (
     from_environment,
     has_root_secret,
     own_signer,
-    seal_for_node,
 )
 from sos.cli.mirror.client import MirrorClient, describe
 from sos.cli.mirror.skipped import fail_if_strict_and_skipped, warn_of_skipped
@@ -161,12 +160,12 @@ def create(
     The source's key comes from --access-key, or from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     """
     ca = _read_ca(ca_file)
-    access_key, sealed = _source_key(client, access_key, secret_key_file)
+    access_key, secret = _source_key(client, access_key, secret_key_file)
     new = NewMirror(
         client.bucket,
         url,
         access_key,
-        sealed_secret_key=sealed,
+        secret_key=secret,
         ca=ca,
         bandwidth_bytes_per_s=bandwidth,
         access=access,
@@ -215,8 +214,8 @@ def set_source(
     ca = _read_ca(ca_file)
     change = Connection(client.bucket, url, ca=ca, bandwidth_bytes_per_s=bandwidth, access=access)
     if new_key or access_key is not None or secret_key_file is not None:
-        access_key, sealed = _source_key(client, access_key, secret_key_file)
-        change = structs.replace(change, access_key=access_key, sealed_secret_key=sealed)
+        access_key, secret = _source_key(client, access_key, secret_key_file)
+        change = structs.replace(change, access_key=access_key, secret_key=secret)
     if change == Connection(client.bucket):
         raise click.UsageError("give --from, --new-key, --ca-file, --bandwidth or --access")
     result = client.request(SET_SOURCE, change)
@@ -443,7 +442,7 @@ def _source_key(client: MirrorClient, access_key: str | None, path: str | None) 
         secret = read_secret("--secret-key-file", path, "secret key")
     if not re.fullmatch("[!-~]{1,128}", access_key) or not secret.isprintable():
         fail("an access key has up to 128 visible ASCII characters, and a secret is one line", 2)
-    return access_key, seal_for_node(client.data, secret)
+    return access_key, secret
 
 
 def _source_key_in_variables(client: MirrorClient) -> tuple[str, str]:

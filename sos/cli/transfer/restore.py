@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.units import format_count
-from sos.cli.buckets.arguments import KEY_TEXT_OR_EMPTY, Bucket
+from sos.cli.buckets.arguments import KEY_TEXT, Bucket
 from sos.cli.credentials import from_environment, root_secret
 from sos.cli.level_watch import watching_level
 from sos.cli.minio.kms_keys import master_keys
@@ -168,7 +168,7 @@ def _keep_all(context: click.Context, _: click.Parameter, given: tuple[str, ...]
     "--prefix",
     advice="run the command once for each prefix",
     metavar="TEXT",
-    type=KEY_TEXT_OR_EMPTY,
+    type=KEY_TEXT,
     help="Restore only the keys that start with this text.",
 )
 @click.option("--snapshot", metavar="NAME", type=TRIMMED, help="Restore this snapshot of --bucket.")
@@ -448,8 +448,6 @@ def _parse_blob_dirs(texts: tuple[str, ...]) -> tuple[str, ...]:
 def _read_master_keys(path: str | None, command: str | None, minio: Variables) -> str:
     if path is not None and command is not None:
         raise click.UsageError("--master-key-file and --master-key-command: give one of them")
-    if "" in (path, command):
-        raise click.UsageError(f"--master-key-{'file' if command is None else 'command'} is empty")
     text = ""
     if not (path or command):
         text = master_keys(minio) or from_environment("SOS_MASTER_KEY")
