@@ -218,7 +218,8 @@ class _Side:
         self._rules = rules._replace(
             block=rules.block._replace(restrict=rules.is_policy_restricted)
         )
-        self._known = principal.context | dict.fromkeys(RESOURCE_ACCOUNT_KEYS, rules.owner_number)
+        self._known = dict.fromkeys(RESOURCE_ACCOUNT_KEYS, rules.owner_number)
+        self._known.update(principal.context)
         self._own = [self._relevant(policy) for policy in self._principal.policies or ()]
         self._narrowing = [self._relevant(policy) for policy in self._principal.narrowing]
         self._of_bucket = self._relevant(rules.policy) if rules.policy else []

@@ -108,6 +108,21 @@ def test_withdrawn_grant_is_withheld_until_the_printed_command_runs(node, tmp_pa
     assert is_public(node, f"{bucket}-closed/{path}")
 
 
+def test_withdrawn_cors_rule_is_withheld_until_the_printed_command_runs(node, tmp_path):
+    s3 = s3_client(node)
+    s3.create_bucket(Bucket="app")
+    rules = [{"AllowedOrigins": ["*"], "AllowedMethods": ["GET"], "MaxAgeSeconds": 0}]
+    s3.put_bucket_cors(Bucket="app", CORSConfiguration={"CORSRules": rules})
+    back_up(node, tmp_path / "backup")
+    s3.delete_bucket_cors(Bucket="app")
+
+    (command,) = restore(node, tmp_path / "backup", "app", "app-2")["grant_commands"]
+
+    assert error_code(s3.get_bucket_cors, Bucket="app-2") == "NoSuchCORSConfiguration"
+    run_aws(command, tmp_path)
+    assert s3.get_bucket_cors(Bucket="app-2")["CORSRules"] == rules
+
+
 def test_printed_command_keeps_a_later_deny(node, tmp_path):
     s3 = s3_client(node)
     open_bucket(s3, "site")

@@ -134,9 +134,7 @@ async def restore_bucket(
                 with staging.reading() as rows:
                     original = _original(rows, source, request)
                     # The original's own cluster still applies its origins to the new bucket.
-                    if (
-                        await ingest.find_bucket(request.into)
-                    ).root_id != original.protection.root_id:
+                    if setup.root_id != original.protection.root_id:
                         original.keep_origins(manifest.minio_settings)
                     count, size_bytes = _totals(rows, source, request)
                     check = AccessCheck(

@@ -63,12 +63,15 @@ class BucketSetup:
         self._allows_namesakes = allows_namesakes
         self._existing: BucketInfo | None = None
         self.is_own = True
+        self.root_id = ""  # The canonical id of the cluster's root account.
         self.owner = ""  # The canonical id of the bucket's owner, or "" for the root account.
         self.notes: list[str] = []
 
     async def check(self) -> None:
         """Look at the cluster without changing it. Raises: StartRefused, SosError."""
-        self._existing = existing = (await self._ingest.find_bucket(self._name)).bucket
+        found = await self._ingest.find_bucket(self._name)
+        self.root_id = found.root_id
+        self._existing = existing = found.bucket
         if existing is None:
             return
         self.is_own = await self._was_created(self._backup_ms)
@@ -97,8 +100,9 @@ class BucketSetup:
 
         A bucket that took the original's name counts too, unless it is the restore's target.
         """
-        found = await self._ingest.find_bucket(backed_up.bucket)
-        if found.bucket is None or found.root_id != backed_up.root_id:
+        if self.root_id != backed_up.root_id:
+            return None
+        if (await self._ingest.find_bucket(backed_up.bucket)).bucket is None:
             return None
         if self._name == backed_up.bucket and not await self._was_created(self._source.created_ms):
             return None

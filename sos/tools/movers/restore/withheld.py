@@ -13,6 +13,7 @@ from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, VersionNumber
 from sos.s3.access.acl import CANNED, AclPermission, grants_of
 from sos.s3.access.bucket_settings import BLOCK_FLAGS, block_of, ownership_of
 from sos.s3.access.policy.parser import split_bindings
+from sos.s3.documents.cors import CorsRule, unpack_cors
 from sos.s3.protection.limiting import more_open_settings, within
 from sos.s3.protection.merging import with_denies
 from sos.shared.differences import Consequence, ProtectionDifference, in_bucket
@@ -80,8 +81,23 @@ def _setting_commands(copy: BucketProtection, wanted: BucketProtection) -> Itera
                     "--policy",
                     json.dumps(json.loads(split_bindings(stored)[1])),
                 )
+            case BucketSetting.CORS if stored:
+                cors = json.dumps({"CORSRules": [*map(_cors_json, unpack_cors(stored))]})
+                yield "put-bucket-cors", *bucket, "--cors-configuration", cors
             case BucketSetting.ACL if stored:
                 yield "put-bucket-acl", *bucket, *_acl_options(stored.decode())
+
+
+def _cors_json(rule: CorsRule) -> dict[str, object]:
+    fields = {
+        "ID": rule.name,
+        "AllowedOrigins": rule.origins,
+        "AllowedMethods": rule.methods,
+        "AllowedHeaders": rule.headers,
+        "ExposeHeaders": rule.exposed,
+        "MaxAgeSeconds": rule.max_age_s,
+    }
+    return {name: value for name, value in fields.items() if value not in ("", (), None)}
 
 
 def _acl_options(acl: str) -> Iterator[str]:
