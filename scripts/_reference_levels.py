@@ -71,7 +71,7 @@ _ACTIONS = {
         (49, 2)
     ],
     "`sos issuer map`, or an issuer's internal URL, keys, plain HTTP or `azp`": [(49, 2)],
-    "An issuer with `--no-match-policy-names`": [(49, 3)],
+    "A new issuer without `--match-policy-names`": [(49, 3)],
     "A restore from a history window, a purge in the console": [(126, 1), (127, 1)],
     "A website configuration, also from a restore, import or promotion": [
         (26, 1),

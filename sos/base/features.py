@@ -57,6 +57,8 @@ LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not
 # What an upgraded cluster lacks while it is below a level, beyond the actions that raise the level.
 # `sos doctor` and the page on upgrades show these texts.
 LIMITS_BELOW: Final = {
+    LEVEL_SAFE_DEFAULTS: "An undo that is under way when a default encryption or a block of SSE-C "
+    "is set can still complete.",
     LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early, stop scheduled "
     "snapshots and misdate history for `--at`. A rollback is refused if the snapshot's data is "
     "partly lost. `sos bucket show` cannot name an unmapped group whose people are still signed "

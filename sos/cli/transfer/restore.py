@@ -230,8 +230,8 @@ def restore(
     restore continues when it is run again. The exit code is 1 if something was not restored, except
     for the damaged objects that --skip-damaged leaves out.
 
-    With --snapshot, each object gets one version and a private ACL, and the bucket's settings are
-    those at the time of the backup.
+    With --snapshot, each object gets one version and a private ACL, and the bucket's settings come
+    from the backup, not from the snapshot.
     """
     work: _Restore
     minio_user = None

@@ -5,7 +5,7 @@
  * @typedef {{method: string, path: string, body?: Body, reply?: Reply}} Operation
  */
 
-/** @typedef {{name?: string, url?: string, secret?: string | null, replace?: boolean, auth_token?: string | null, sealed_auth_token?: string | null, keep_secret?: boolean}} NewWebhook */
+/** @typedef {{name?: string, url?: string, secret?: string | null, replace?: boolean, auth_token?: string | null, keep_secret?: boolean, sealed_url?: string | null, sealed_secret?: string | null, sealed_auth_token?: string | null}} NewWebhook */
 /** @typedef {{name: string, arn: string, origin: string, secret: string | null, warning: string | null}} AddedWebhook */
 /** @typedef {{name: string, account?: string}} NewBucket */
 /** @typedef {{bytes: number | null, objects: number | null}} QuotaRow */
