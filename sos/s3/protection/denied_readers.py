@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -39,13 +39,15 @@ from sos.s3.access.policy.model import (
     Effect,
     Policy,
     PolicyKind,
+    Resource,
     Statement,
     merge_policies,
 )
 from sos.s3.access.policy.parser import WITH_VARIABLES, parse_policy
-from sos.s3.access.policy.patterns import Pattern
+from sos.s3.access.policy.patterns import WILDCARD, Pattern
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.errors import S3Error
+from sos.s3.protection.description import paths_in
 from sos.s3.protection.identity_rights import undecided_conditions
 from sos.s3.routing.operations import READ_SNAPSHOT
 
@@ -60,7 +62,9 @@ _READ_EVERYTHING: Final = parse_policy(BUILTIN_POLICIES["read-only"], PolicyKind
 _ANY_TEXT: Final = "\0"  # Takes the place of a wildcard. No policy names this character.
 _WILDCARD_OR_ESCAPE: Final = re.compile(r"[*?]|\$\{([*?$])\}")
 _PERSON: Final = "PERSON"  # The name of a session.
-_PAGE_RECORDS: Final = 20
+_PAGE_RECORDS: Final = 5
+# A holder whose policies need more decisions counts as a denied reader, and blocks no gateway.
+_DECISIONS_MAX: Final = 5_000
 _NAMED_MAX: Final = 5
 
 # The operator, key and values of a condition, and whether it is independent in the two buckets.
@@ -145,9 +149,15 @@ def _gains_a_read(
     is_source_excluded = bool(buckets) and plan.source.name not in buckets
     source = _Side(_with_denies(principal, former_denies), plan.source)
     copy = _Side(principal, plan.copy, has_own_tags=plan.has_older_tags)
+    kms_denies = _kms_denies_by_object(principal)
+    has_other_refusals = (
+        is_source_excluded or kms_denies or (plan.is_of_snapshot and source.denies_past)
+    )
+    if not has_other_refusals and source.outline() == copy.outline():
+        return False
     folders = (plan.prefix, *(key.prefixes if key else ()))
     patterns = {*source.key_patterns(), *copy.key_patterns()}
-    for tests in (kms_denies := _kms_denies_by_object(principal)):
+    for tests in kms_denies:
         patterns.update(value.partition("/")[2] for test in tests for value in test.values)
     names = [
         name
@@ -155,8 +165,11 @@ def _gains_a_read(
         if name.startswith(plan.prefix) and (key is None or allows_key(key, name))
     ]
     reads = [(LIST, ""), *((action, name) for action in _OBJECT_READS for name in names)]
+    cases = list(_cases([*source.conditions(), *copy.conditions()]))
+    if len(cases) * len(reads) > _DECISIONS_MAX:
+        return True
     undecryptable = {name for name in names if _escapes(kms_denies, plan, name)}
-    for true_conditions in _cases([*source.conditions(), *copy.conditions()]):
+    for true_conditions in cases:
         at_source = source.decider(true_conditions)
         at_copy = copy.decider(true_conditions)
         is_past_denied = plan.is_of_snapshot and at_source(READ_SNAPSHOT, "").is_explicit_deny
@@ -242,16 +255,48 @@ class _Side:
         is_own = self._has_own_tags and test.key.startswith(EXISTING_TAG_PREFIX)
         return test.operator, test.key, frozenset(test.values), is_own
 
+    @property
+    def denies_past(self) -> bool:
+        """Whether some Deny may cover the bucket's history."""
+        denies = (statement for statement, _ in self._all if statement.effect is Effect.DENY)
+        return any(statement.covers(READ_SNAPSHOT) for statement in denies)
+
+    def outline(self) -> Hashable:
+        """Return all that decides a read, except the bucket's name."""
+        rules = self._rules
+        statements = tuple(
+            (
+                (row.effect, row.principals, row.is_not_principals, row.is_not_resources),
+                tuple(map(row.covers, _ACTIONS)),
+                tuple(map(self._without_name, self._resources(row))),
+                conditions,
+            )
+            for row, conditions in self._all
+        )
+        layers = [len(rows) for rows in (*self._own, *self._narrowing)]
+        return rules.owner, rules.ownership, rules.block, rules.acl, *layers, statements
+
+    def _without_name(self, resource: Resource) -> Hashable:
+        """Return what ``resource`` matches in the bucket. An inner wildcard may span its name."""
+        if WILDCARD.search(resource.path.text.partition("/")[0].removesuffix("*")):
+            return self._rules.name
+        return tuple(paths_in(resource, self._rules.name))
+
+    def _resources(self, statement: Statement) -> Iterator[Resource]:
+        """Yield the statement's resources, with the values of the principal's variables."""
+        for scope, path in statement.resources:
+            yield Resource(
+                scope, path if isinstance(path, Pattern) else path.pattern(self._known) or path
+            )
+
     def conditions(self) -> Iterator[tuple[Effect, _Conditions]]:
         return ((statement.effect, conditions) for statement, conditions in self._all if conditions)
 
     def key_patterns(self) -> Iterator[str]:
         """Yield the parts of the statements' resources that may match a key."""
         for statement, _ in self._all:
-            for _, path in statement.resources:
-                text = (
-                    path if isinstance(path, Pattern) else path.pattern(self._known) or path
-                ).text
+            for resource in self._resources(statement):
+                text = resource.path.text
                 bucket, _, key = text.partition("/")
                 yield key
                 if "*" in bucket:  # That wildcard can also match the start of the key.

@@ -1,4 +1,4 @@
-"""Narrows a bucket's protection until it is no more open than another. Pure."""
+"""Narrows a bucket's protection until it is no more open than another."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps a promotion from publishing what its source has made private since the last round. Pure."""
+"""Keeps a promotion from publishing what its source has made private since the last round."""
 
 from __future__ import annotations
 

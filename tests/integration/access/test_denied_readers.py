@@ -30,6 +30,7 @@ GAINING = {
         EVERYTHING,
         deny("s3:GetObject", [f"{S3}SRC/hr/*", f"{S3}COPY/hr/2026/*"]),
     ],
+    "wildcard across the name": [EVERYTHING, deny("s3:GetObject", f"{S3}*SRC*.pem")],
     "address": [EVERYTHING, deny("s3:GetObject", f"{S3}SRC/*", Condition=NOT_OFFICE)],
     "NotResource": [{"Effect": "Allow", "Action": "s3:GetObject", "NotResource": f"{S3}SRC/*"}],
     "grant on the new name": [allow("s3:GetObject", f"{S3}COPY/*")],
@@ -46,6 +47,17 @@ HARMLESS = {
     "no grant on the copy": [allow("s3:*", f"{S3}SRC/*"), deny("s3:GetObject", f"{S3}SRC/hr/*")],
     "one condition everywhere": [EVERYTHING, deny("s3:*", "*", Condition=NOT_OFFICE)],
     "conditional grant everywhere": [allow("s3:GetObject", "*", Condition=OFFICE)],
+    "many rules for every bucket": [
+        EVERYTHING,
+        *(
+            deny(
+                "s3:*",
+                f"{S3}*/{number}/*.{number}",
+                Condition={"StringLike": {"aws:Referer": f"{number}"}},
+            )
+            for number in range(25)
+        ),
+    ],
     "unchanged tags": [EVERYTHING, deny("s3:GetObject", "*", Condition=SECRET)],
 }
 
