@@ -1,5 +1,8 @@
 """A move carries the dropping of leading slashes, so a Deny with one keeps its effect."""
 
+import pytest
+
+from sos.base.errors import StartRefused
 from tests.support.cluster.identity import allow, create_user
 from tests.support.cluster.operator import error_code, s3_client
 from tests.support.cluster.releases import RELEASE_0_7_0, checkout
@@ -69,7 +72,8 @@ def test_released_store_receives_the_objects_without_the_setting(sites, tmp_path
     assert "no sos-leading-slash setting" in str(import_bucket(source, target, "imported"))
     backup = sites.new_path("backup")
     source.run("backup", "create", backup, "--no-encryption")
-    report = target.run("restore", backup, "--bucket", "restored", "--into", "restored")
+    words = ("restore", backup, "--bucket", "restored", "--into", "restored")
+    report = target.run(*words, "--allow-denied-readers")  # That release cannot check the readers.
     assert "leading_slash" in str(report["protection_differences"])
     assert [row["objects"] for row in target.run("bucket", "list")] == [1, 1, 1]
     boto_client(target).create_bucket(Bucket="old")
@@ -89,7 +93,10 @@ def test_restore_or_import_that_lifts_a_deny_names_its_holder(sites):
     backup = sites.new_path("backup")
     source.run("backup", "create", backup, "--no-encryption")
     words = ("restore", backup, "--bucket", "restored", "--into", "restored")
-    for output in (target.run(*words), import_bucket(source, target, "imported")):
+    with pytest.raises(StartRefused, match="user ann could read"):
+        target.run(*words)
+    restored = target.run(*words, "--allow-denied-readers")
+    for output in (restored, import_bucket(source, target, "imported")):
         (lifted,) = (
             row for row in output["protection_differences"] if row["aspect"] == "identities"
         )

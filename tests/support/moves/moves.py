@@ -16,6 +16,8 @@ from tests.support.moves.judge import Contract
 from tests.support.moves.store import CUSTOMER_ENCRYPTED, Store, run_as
 
 MOVES = {}
+# Without this flag, some commands would stop, and report no differences. P45 covers those stops.
+_ACCEPT_READERS = "--allow-denied-readers"
 
 
 @dataclass(frozen=True)
@@ -74,9 +76,9 @@ def _back_up(chain, site):
 
 
 def _restore_buckets(chain, source, target):
-    backup = _back_up(chain, source.site)
+    words = ("restore", _back_up(chain, source.site), _ACCEPT_READERS)
     return [
-        target.site.run("restore", backup, "--bucket", name, "--into", target.names[first])
+        target.site.run(*words, "--bucket", name, "--into", target.names[first])
         for first, name in source.names.items()
     ]
 
@@ -148,8 +150,9 @@ def import_(chain):
 @move
 def fork(chain):
     source, target = chain.store, chain.store.renamed("fork")
+    flags = ("--keep-encryption", _ACCEPT_READERS)
     outputs = [
-        run_as(source.site, owner, "bucket", "fork", name, f"{name}-fork", "--keep-encryption")
+        run_as(source.site, owner, "bucket", "fork", name, f"{name}-fork", *flags)
         for name, owner in source.owners().items()
     ]
     contract = Contract(carries=_declared("fork"), renews={"version id"}, keeps_denies=False)
