@@ -57,6 +57,7 @@ _REQUIRED_LAYERS = {
     range(170, 171): [_CLUSTER],
     range(171, 177): [_SIM],
     range(177, 181): [_UNIT],
+    range(181, 183): [_CLUSTER],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)

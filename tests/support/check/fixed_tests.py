@@ -230,6 +230,10 @@ FEATURES: Final = {
         """,
         fault="integration/moves/test_moves.py::test_move_reports_every_difference[promotion]",
     ),
+    "copies that open nothing": Feature(
+        quick="integration/access/test_denied_readers.py",
+        fault="integration/moves/test_copies.py",
+    ),
     "MinIO mode": Feature(
         quick="unit/cli/test_minio_server.py compat/test_minio_mode.py",
         fault="integration/disks/test_drives.py::test_minio_server_keeps_its_authority_*",

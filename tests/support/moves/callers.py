@@ -46,9 +46,9 @@ def arn(account, resource="root"):
 
 def create_callers(site):
     """Create all callers but the late ones, as an operator prepares a second site."""
-    _create_account(site, "team")
+    create_account(site, "team")
     for name, built_in in _USERS.items():
-        _create_user(site, name, built_in)
+        create_user(site, name, built_in)
     limits = ("--bucket", "personal", "--prefix", "key-limit/", "--access", "write")
     _import_key(site, "limited", "key", "create", *limits)
     trusted = trust({"AWS": arn(accounts_of(site)["root"], "user/guest")})
@@ -57,16 +57,17 @@ def create_callers(site):
 
 def create_late_callers(site):
     if LATE_ACCOUNT not in accounts_of(site):
-        _create_account(site, LATE_ACCOUNT)
-        _create_user(site, LATE_USER, "read-write")
+        create_account(site, LATE_ACCOUNT)
+        create_user(site, LATE_USER, "read-write")
 
 
-def _create_account(site, name):
-    site.run("account", "create", name)
+def create_account(site, name):
+    account = site.run("account", "create", name)
     _import_key(site, name, "key", "create", "--account", name)
+    return account
 
 
-def _create_user(site, name, built_in):
+def create_user(site, name, built_in):
     site.run("user", "create", name, *(("--policy", built_in) if built_in else ()))
     _import_key(site, name, "user", "key", "create", name)
 

@@ -43,6 +43,7 @@ _NODE_SIMULATION: Final = [
     "test_no_promise_is_broken_by_whole_nodes",
     "test_nodes_under_medium_load",
 ]
+_COPIES: Final = "test_copy_refuses_what_its_source_refuses"
 _HUNG_DISKS: Final = "test_reports_can_be_relied_on_while_disks_hang"
 _LIFECYCLE: Final = "test_lifecycle_removes_what_is_due_and_nothing_else"
 _KEY_ROTATION: Final = "test_everything_opens_without_the_retired_master_key"
@@ -1990,5 +1991,20 @@ MUTANTS: Final = (
         promises=("P44",),
         edits=[Edit("_needed_ms", "jump.size_ms <= JUMP_MS_MAX + _set_back_ms(time)", "True")],
         tests={"unit": ["test_jump_of_over_90_days_needs_ntp_or_the_operator"]},
+    ),
+    # Copies
+    Mutant(
+        name="M181",
+        bug="An import copies into a bucket that has become more open than its source.",
+        promises=("P45",),
+        edits=[Edit("Review.find_obstacle", "options.allow_more_open", "True")],
+        tests={"integration": [f"{_COPIES}[second-import-from-sos]"]},
+    ),
+    Mutant(
+        name="M182",
+        bug="A fork or a restore continues although a denied reader could read the copy.",
+        promises=("P45",),
+        edits=[Edit("find_denied_readers", "found[:_NAMED_MAX]", "[]")],
+        tests={"integration": [f"{_COPIES}[fork]"]},
     ),
 )
