@@ -288,8 +288,14 @@ def mirror_restore(chain):
     target = mirrors.renamed("restored")
     outputs = _restore_buckets(chain, mirrors, target)
     _on_mirrors(mirrors, "pause")
-    carries = _BUCKET_RESTORE.carries & _PROMOTION.carries
-    yield Result(target, replace(_BUCKET_RESTORE_ELSEWHERE, carries=carries), outputs)
+    # The mirrors still exist, so their own settings are the limit. A mirror grants nothing.
+    limited = {"public_access_block", "ownership", "cors"}
+    contract = replace(
+        _BUCKET_RESTORE_ELSEWHERE,
+        carries=_BUCKET_RESTORE.carries & _PROMOTION.carries,
+        may_tighten=_BUCKET_RESTORE_ELSEWHERE.may_tighten | limited,
+    )
+    yield Result(target, contract, outputs)
 
 
 def import_bucket(source, target, bucket):
