@@ -64,7 +64,7 @@ each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: muta
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 181)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 183)]
 
 
 @each_mutant

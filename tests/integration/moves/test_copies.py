@@ -39,5 +39,4 @@ def test_copy_refuses_what_its_source_refuses(world, kind):
                 cell = Cell(kind, bucket, copy_of(name))
                 faults += [f"{name}: {fault}" for fault in cell.faults]
                 sys.stdout.write(f"{name}: {cell.outcome}\n")  # Shown after a failure.
-    if faults:
-        pytest.fail("\n".join([f"P45 is broken by {kind.name}", *faults]), pytrace=False)
+    assert not faults, "\n".join([f"P45 is broken by {kind.name}", *faults])

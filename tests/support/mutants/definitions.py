@@ -394,7 +394,7 @@ MUTANTS: Final = (
         name="M24",
         bug="The checksum of a catalog record is not verified.",
         promises=("P7", "P11"),
-        edits=[Edit("unseal_fields", "raise bad_row(...)", "pass")],
+        edits=[Edit("unseal_fields", "raise bad_row(...)", "pass", uses="bad_row")],
         tests={
             "unit": ["test_a_damaged_record_is_never_returned"],
             "sim": ["test_corrupt_row_that_still_parses_is_not_served"],
@@ -1898,14 +1898,14 @@ MUTANTS: Final = (
         name="M168",
         bug="A limited key has its user's administrative actions.",
         promises=("P43",),
-        edits=[Edit("_denial", "key.read_only", "False", uses="read_only")],
+        edits=[Edit("_denial", "_is_limited(caller.key)", "False", uses="_is_limited")],
         tests={"integration": ["test_conditions_limits_and_disabling_apply"]},
     ),
     Mutant(
         name="M169",
         bug="Every user of the root account has every administrative action.",
         promises=("P43",),
-        edits=[Edit("_denial", "decision.is_allowed", "True", uses="read_only")],
+        edits=[Edit("_denial", "decision.is_allowed", "True", uses="_is_limited")],
         tests={"integration": ["test_every_route_refuses_a_caller_without_its_action"]},
     ),
     Mutant(
