@@ -24,7 +24,7 @@ from tests.support.copies.requests import (
 )
 
 ACCEPTING_FLAG = "--allow-denied-readers"
-_READS = ("read", "list")
+_READS = ("read", "list", "read_from_another_origin")
 _CORRECTION = re.compile(r"To correct it: sos (.+)")
 
 
@@ -63,7 +63,7 @@ class Cell:
         if ACCEPTING_FLAG in output:
             self.outcome = "stopped, and then accepted"
             self._accepted_readers = {READER, self._bucket.protection.caller} - {ANONYMOUS}
-            if ANONYMOUS in output:
+            if ANONYMOUS in output or "CORS rules" in output:
                 self._accepted_readers.add(ANONYMOUS)
             _run((*self._copy.command, ACCEPTING_FLAG))
         elif correction := _CORRECTION.search(output):

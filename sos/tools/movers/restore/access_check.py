@@ -8,8 +8,10 @@ from http import HTTPStatus
 
 from sos.base.errors import StartRefused
 from sos.base.reporting.log_text import printable
-from sos.catalog.schema.model import ObjectRecord
+from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.model import BucketSetting, ObjectRecord
 from sos.s3.access.acl import grants_of
+from sos.s3.protection.limiting import more_open_settings
 from sos.service.ingest.messages import ListedVersion, encode
 from sos.service.ingest.restore_plan import RestorePlan
 from sos.shared.canned_acls import OWNER_ONLY_ACLS
@@ -24,6 +26,16 @@ Selection = Callable[[], Iterator[tuple[str, ObjectRecord, Iterator[ObjectRecord
 def grants_more(acl: str, limit: str) -> bool:
     """Whether ``acl`` gives another account something that the ACL ``limit`` does not."""
     return acl not in OWNER_ONLY_ACLS and not set(grants_of(acl)) <= set(grants_of(limit))
+
+
+def refuse_other_origins(existing: BucketProtection, original: BucketProtection) -> None:
+    """Raise StartRefused if the CORS rules of ``existing`` allow more than the original's."""
+    if BucketSetting.CORS in more_open_settings(existing, original):
+        raise StartRefused(
+            f"the CORS rules of {existing.bucket} allow web pages what {original.bucket} refuses "
+            "them, so nothing was restored. Narrow those rules, choose another --into, or accept "
+            "this with --allow-denied-readers"
+        )
 
 
 class AccessCheck:

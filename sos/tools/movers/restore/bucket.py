@@ -41,7 +41,7 @@ from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository
 from sos.tools.movers.backup.runs import read_row_batches, read_rows
-from sos.tools.movers.restore.access_check import AccessCheck
+from sos.tools.movers.restore.access_check import AccessCheck, refuse_other_origins
 from sos.tools.movers.restore.bucket_setup import BucketSetup
 from sos.tools.movers.restore.missing import BlobRepair, read_status
 from sos.tools.movers.restore.original import Original
@@ -151,6 +151,8 @@ async def restore_bucket(
                     plan = _plan(rows, request, setup, protection, has_original=bool(present))
                     if not request.allows_denied_readers:
                         await check.refuse_denied_readers(plan)
+                        if present and not setup.writes_settings:
+                            refuse_other_origins(await ingest.protection(request.into), present)
                     await setup.prepare(protection, on_omission)
                     if setup.writes_settings and not request.allows_denied_readers:
                         # The cluster may have refused a setting that the plan relied on.
