@@ -18,6 +18,7 @@ from sos.catalog.schema.model import (
     AccountId,
     BucketRecord,
     BucketSetting,
+    EncryptionMode,
     account_number,
 )
 from sos.catalog.schema.security.condition_keys import COPY_SOURCE, SLASHLESS_SOURCE
@@ -55,6 +56,7 @@ from sos.s3.access.limited_keys import check_bucket
 from sos.s3.access.past_objects import (
     PastKeys,
     check_past,
+    decide_past,
     later_states,
     without_old_acl,
 )
@@ -239,6 +241,12 @@ class Evaluator:
             check_snapshot_operation(self.principal, rules, self._operation, context)
             if isinstance(self._operation, ops.ForkBucket):
                 check_fork(self.principal)
+        elif isinstance(self._operation, ops.GetBucketChanges):
+            # The feed needs no grant of the history, but it names the keys that were deleted.
+            keys = PastKeys(self._operation.list.prefix, is_prefix=True)
+            context = self.context_for(rules)
+            if decide_past(self.principal, rules, keys, context).is_explicit_deny:
+                check_past(self.principal, rules, keys, context)
 
     def check_kms(self, use: KmsUse) -> None:
         """Check that the caller may use the KMS key in this way. Raises: NotAllowed."""
@@ -271,8 +279,9 @@ class Evaluator:
         self, view: View, bucket: BucketRecord, operation: ops.UploadOperation
     ) -> None:
         """Check a later step of an upload, whose encryption was fixed at its start."""
-        has_kms_source = label_in(self._source_encryption) is not None
-        may_be_refused = has_kms_source or self.principal.kms_denies or not self._auth_type
+        source = self._source_encryption
+        has_encrypted_source = source is not None and source.mode is EncryptionMode.SSE_S3
+        may_be_refused = has_encrypted_source or self.principal.kms_denies or not self._auth_type
         if not may_be_refused or isinstance(operation, ops.AbortMultipartUpload):
             return
         upload = view.upload(operation.upload)
@@ -281,9 +290,9 @@ class Evaluator:
         elif label := label_in(upload.encryption):
             for action in (DECRYPT,) if isinstance(operation, ops.ListParts) else KMS_ACTIONS:
                 self.check_kms(KmsUse(action, bucket.name, operation.key, label))
-        elif has_kms_source and upload.encryption is None and not self._shared.minio_compat:
+        elif has_encrypted_source and upload.encryption is None:
             message = (
-                "The source is an aws:kms object, and this upload would store it in clear. Start"
+                "The source is encrypted, and this upload would store it in clear. Start"
                 f" the upload with {SSE_HEADER}, or give the bucket a default encryption."
             )
             raise NotAllowed(InvalidRequest(message=message))

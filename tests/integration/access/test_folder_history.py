@@ -68,6 +68,16 @@ def test_deny_in_a_bucket_policy_binds_the_owner(past):
     assert statuses(past, past.owner, ALLOWED) == dict.fromkeys(ALLOWED, 200)
 
 
+def test_deny_covers_the_change_feed_which_needs_no_grant(past, ids):
+    lines = [f"GET /BUCKET?sos-changes&prefix={prefix}" for prefix in ("", "in/", "k")]
+
+    def refused(*statements):
+        return [status == 403 for status in statuses(past, ids.user(*statements), lines).values()]
+
+    assert refused(*WITHHOLDING["deny"]) == [True, True, False]
+    assert refused(OTHERS) == [False, False, False]
+
+
 def test_requests_that_reveal_no_withheld_key_work(past, ids):
     lines = (
         *("GET /BUCKET?sos-snapshots", "GET /BUCKET?sos-snapshots&key=kept", "HEAD /ALIAS"),

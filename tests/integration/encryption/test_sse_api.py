@@ -204,6 +204,10 @@ def test_copies_between_all_modes(s3, other, target, source_mode, shape):
 
         upload = {**copy, "UploadId": s3.create_multipart_upload(**copy, **WRITE[mode])["UploadId"]}
         span = {"CopySourceRange": f"bytes=3-{len(body) - 2}"}
+        if (source_mode, mode) == ("sse-s3", "clear"):
+            refusal = failure(s3.upload_part_copy, **upload, PartNumber=1, **span, **source)
+            assert refusal == (400, "InvalidRequest")
+            continue
         part = s3.upload_part_copy(**upload, PartNumber=1, **span, **source, **READ[mode])
         assert mode_of(part) == mode
         complete(s3, upload, [part["CopyPartResult"]["ETag"]])
