@@ -125,9 +125,12 @@ def _has_own_rights(holder: Holder) -> bool:
 
 
 def _is_denied_reader(rows: RowReader, plan: PlannedCopy, holder: Holder) -> bool:
-    if not (holder.is_enabled and _has_own_rights(holder)):
-        return False
     key = holder.key if isinstance(holder, KeyHolder) else None
+    # A disabled user or an inactive key counts, because it can be enabled again.
+    is_revoked = key is not None and not key.enabled
+    is_closed = isinstance(holder, SignOnHolder) and not holder.is_enabled
+    if is_revoked or is_closed or not _has_own_rights(holder):
+        return False
     principals = [holder.principal(rows, _PERSON)]
     if isinstance(holder, SignOnHolder):  # Another group of the same person can supply the Allow.
         policies = (*(principals[0].policies or ()), _READ_EVERYTHING)
@@ -299,8 +302,8 @@ class _Side:
                 text = resource.path.text
                 bucket, _, key = text.partition("/")
                 yield key
-                if "*" in bucket:  # That wildcard can also match the start of the key.
-                    yield text[text.index("*") :]
+                # A wildcard in the bucket's name can also match the start of the key.
+                yield from (text[at:] for at, letter in enumerate(bucket) if letter == "*")
 
     def decider(self, true_conditions: set[_Conditions]) -> Callable[[str, str], Decision]:
         """Return a function of an action and a key, for a request that meets these conditions."""

@@ -50,5 +50,5 @@ async def check_fork_readers(session: CatalogSession, caller: Caller, fork: Fork
         who = ", ".join(readers)
     raise DeniedReaders(
         message=f"No fork was made: {who} could read in {fork.target} what {fork.bucket} refuses "
-        f"them. Deny them {fork.target} too, or accept this with allow-denied-readers=true."
+        f"them. Change their rights, or accept this with allow-denied-readers=true."
     )

@@ -144,6 +144,15 @@ def test_copy_proceeds_if_nobody_gains_a_read(store, copy_with, case):
     assert store.s3.get_object(Bucket=copy, Key=KEY)["Body"].read() == b"secret"
 
 
+def test_disabled_user_stops_the_copy(store, copy_with):
+    copy = store.give_bob(GAINING["bucket"])
+    run_json(store.node, "user", "disable", "bob")
+    try:
+        assert "user bob" in copy_with(copy)
+    finally:
+        run_json(store.node, "user", "enable", "bob")
+
+
 def test_key_that_is_limited_to_the_new_name_stops_the_copy(store, copy_with):
     copy = store.give_bob([EVERYTHING])
     key = run_json(store.node, "key", "create", "--bucket", copy, "--access", "read")

@@ -79,11 +79,18 @@ def disable_acls(s3, bucket):
     s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=rules)
 
 
+def add_private_version(s3, bucket):
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    s3.put_object(Bucket=bucket, Key=KEY)
+
+
 WITHDRAWALS = {
     "policy": (publish_by_policy, lambda s3, bucket: s3.delete_bucket_policy(Bucket=bucket)),
     "block": (publish_by_policy, block),
     "ownership": (publish_object, disable_acls),
     "listing": (publish_listing, lambda s3, b: s3.put_bucket_acl(Bucket=b, ACL="private")),
+    "deleted": (publish_object, lambda s3, bucket: s3.delete_object(Bucket=bucket, Key=KEY)),
+    "replaced": (publish_object, add_private_version),
     "object": (publish_object, lambda s3, b: s3.put_object_acl(Bucket=b, Key=KEY, ACL="private")),
 }
 
@@ -177,6 +184,25 @@ def test_later_backup_brings_its_locks_tags_and_closed_acls(node, tmp_path):
     where = [{"Key": row["Key"], "VersionId": row["VersionId"]} for row in versions]
     codes = [error_code(s3.delete_object, Bucket="vault-2", **version) for version in where]
     assert codes == ["AccessDenied"] * 2
+
+
+def test_lock_that_is_newer_than_the_backup_is_carried_or_reported(node, tmp_path):
+    s3 = s3_client(node)
+    for bucket in ("locked", "locked-later"):
+        s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=bucket == "locked")
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+        s3.put_object(Bucket=bucket, Key="k")
+    back_up(node, tmp_path / "backup")
+    lock = {"ObjectLockEnabled": "Enabled"}
+    s3.put_object_lock_configuration(Bucket="locked-later", ObjectLockConfiguration=lock)
+    for bucket in ("locked", "locked-later"):
+        s3.put_object_legal_hold(Bucket=bucket, Key="k", LegalHold={"Status": "ON"})
+
+    restore(node, tmp_path / "backup", "locked", "locked-2", "--strict")
+    report = restore(node, tmp_path / "backup", "locked-later", "locked-3", "--strict", code=1)
+
+    assert s3.head_object(Bucket="locked-2", Key="k")["ObjectLockLegalHoldStatus"] == "ON"
+    assert [row["aspect"] for row in report["protection_differences"]] == ["object_locks"]
 
 
 def test_restore_never_guesses_between_two_clusters(node, tmp_path):

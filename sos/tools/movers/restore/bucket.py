@@ -43,6 +43,7 @@ from sos.tools.movers.backup.repository import Repository
 from sos.tools.movers.backup.runs import read_row_batches, read_rows
 from sos.tools.movers.restore.access_check import AccessCheck, refuse_other_origins
 from sos.tools.movers.restore.bucket_setup import BucketSetup
+from sos.tools.movers.restore.later_protection import Command, LaterProtection
 from sos.tools.movers.restore.missing import BlobRepair, read_status
 from sos.tools.movers.restore.original import Original
 from sos.tools.movers.restore.staging import (
@@ -57,7 +58,6 @@ from sos.tools.movers.restore.staging import (
     visible_versions,
 )
 from sos.tools.movers.restore.versions import VersionRestore
-from sos.tools.movers.restore.withheld import Command, WithheldGrants
 from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.member_levels import usable_kms_key
@@ -141,10 +141,10 @@ async def restore_bucket(
                         bulk, source.name, request.prefix, lambda: _histories(rows, source, request)
                     )
                     protection = original.protection
-                    withheld = WithheldGrants(ingest, request.into, protection)
+                    later = LaterProtection(ingest, request.into, protection)
                     present = await setup.present_original(protection)
                     if present and request.into != request.bucket:
-                        protection = await withheld.limit_to(present, check)
+                        protection = await later.limit_to(present, check)
                     if kms_key is None:
                         protection = with_plain_default(protection)
                     await setup.choose_owner(protection)
@@ -167,7 +167,7 @@ async def restore_bucket(
                         rows,
                         source=source,
                         protection=protection,
-                        private_versions=withheld.versions,
+                        later=later,
                         keeps_kms_labels=kms_key is not None,
                         into=request.into,
                         skips_damaged=request.skips_damaged,
@@ -183,7 +183,7 @@ async def restore_bucket(
                             )
                     await setup.finish(protection)
                     copy = await ingest.protection(request.into)
-                    commands = await withheld.commands(copy, has_settings=setup.is_own)
+                    commands = await later.commands(copy, has_settings=setup.is_own)
                     found = original.differences(
                         copy, lambda: _versions(rows, source, request), kms_key
                     )
@@ -201,7 +201,7 @@ async def restore_bucket(
         has_lifecycle_rules=BucketSetting.LIFECYCLE in copy.documents,
         notes=tuple(setup.notes),
         grant_commands=commands,
-        protection_differences=(*found, *withheld.differences()),
+        protection_differences=(*found, *later.differences()),
     )
 
 

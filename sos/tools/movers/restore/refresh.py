@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from sos.catalog.schema.model import LockMode, ObjectLock, ObjectRecord
+from sos.catalog.schema.model import ObjectRecord
 from sos.service.ingest.messages import CHANGES_MAX, ImportedVersion, ListedVersion, Revision
-from sos.tools.movers.restore.access_check import grants_more
+from sos.tools.movers.restore.access_check import grants_more, strengthened
 from sos.tools.transfer.ingest_client import IngestClient
 
 
@@ -35,7 +35,7 @@ class Refresh:
             if not outcome.is_ok:
                 self._on_failure(copy.key, record, f"it keeps a wider ACL: {outcome.reason}")
         tags = None if copy.has_client_tags or copy.tags == record.tags else record.tags
-        lock = _strengthened(copy.lock or ObjectLock(), record.lock or ObjectLock())
+        lock = strengthened(copy.lock, record.lock)
         if tags is not None or lock is not None:
             target = ImportedVersion(key=copy.key, version=copy.version, origin=copy.origin)
             self._pending.append((Revision(target=target, tags=tags, lock=lock), record))
@@ -50,12 +50,3 @@ class Refresh:
             if not outcome.is_ok:
                 reason = f"it lacks the backup's tags or lock: {outcome.reason}"
                 self._on_failure(revision.target.key, record, reason)
-
-
-def _strengthened(present: ObjectLock, wanted: ObjectLock) -> ObjectLock | None:
-    """Return a lock that is as strong as both, or None if ``present`` already is."""
-    lock = present._replace(legal_hold=wanted.legal_hold or present.legal_hold)
-    if wanted.mode is not None and wanted.until_ms >= present.until_ms:
-        mode = LockMode.COMPLIANCE if present.mode is LockMode.COMPLIANCE else wanted.mode
-        lock = lock._replace(mode=mode, until_ms=wanted.until_ms)
-    return None if lock == present else lock

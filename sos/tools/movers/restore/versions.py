@@ -7,7 +7,7 @@ run resumes an earlier one, and never replaces or hides a version that a client 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Container, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
@@ -19,7 +19,7 @@ from sos.base.errors import SosError
 from sos.base.failpoints import hit
 from sos.base.limits import KIB
 from sos.catalog.schema.buckets.protection import BucketProtection
-from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, VersionNumber
+from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.security.encryption import body_size
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.protection.comparison import lacking_restriction
@@ -31,6 +31,7 @@ from sos.tools.movers.backup.body_index import BodyIndex
 from sos.tools.movers.backup.body_reader import Unreadable, read_bodies, whole_body
 from sos.tools.movers.backup.memory import parallel_tasks
 from sos.tools.movers.backup.repository import Repository
+from sos.tools.movers.restore.later_protection import LaterProtection
 from sos.tools.movers.restore.listing import ListingCursor
 from sos.tools.movers.restore.refresh import Refresh
 from sos.tools.movers.restore.staging import (
@@ -76,7 +77,6 @@ class VersionRestore:
     """Copies the versions of ``source`` from the staged ``rows`` to the bucket ``into``.
 
     If that bucket restricts ACLs less than the original did, every version becomes private.
-    The ``private_versions`` always do.
     """
 
     def __init__(
@@ -88,7 +88,7 @@ class VersionRestore:
         *,
         source: BucketRecord,
         protection: BucketProtection,
-        private_versions: Container[tuple[str, VersionNumber]],
+        later: LaterProtection,
         keeps_kms_labels: bool,
         into: str,
         skips_damaged: bool,
@@ -103,7 +103,7 @@ class VersionRestore:
         self._rows = rows
         self._source = source
         self._protection = protection
-        self._private_versions = private_versions
+        self._later = later
         self._refresh = Refresh(ingest, into, self._report_stale)
         self._has_lock = BucketSetting.OBJECT_LOCK in protection.documents
         self._keeps_kms_labels = keeps_kms_labels
@@ -218,7 +218,8 @@ class VersionRestore:
 
     def _protected(self, key: _Key, record: ObjectRecord) -> ObjectRecord:
         """Return the version with the ACL and the lock that its copy gets."""
-        acl = self._acl_of(key, record)
+        record = self._later.applied_to(key.name, record)
+        acl = self._acl_of(record)
         lock = record.lock if self._has_lock else None  # A removed mirror has inactive locks.
         return (
             record
@@ -226,9 +227,7 @@ class VersionRestore:
             else replace(record, acl=acl, lock=lock)
         )
 
-    def _acl_of(self, key: _Key, record: ObjectRecord) -> str:
-        if (key.name, record.version) in self._private_versions:
-            return ""
+    def _acl_of(self, record: ObjectRecord) -> str:
         if not self._lacking_restriction or record.acl in OWNER_ONLY_ACLS:
             return record.acl
         if not self._has_dropped_acl:

@@ -1,15 +1,25 @@
-"""Withholds the grants that the original has lost since the backup, and says how to add them."""
+"""Applies to a bucket restore what the original has closed or locked since the backup.
+
+The AWS CLI commands of this module add the grants that were withheld.
+"""
 
 from __future__ import annotations
 
 import json
 from collections import defaultdict
 from collections.abc import Iterator
+from dataclasses import replace
 
 from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.base.text.units import format_count
 from sos.catalog.schema.buckets.protection import BucketProtection
-from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, VersionNumber
+from sos.catalog.schema.model import (
+    CANONICAL_ID,
+    BucketSetting,
+    ObjectLock,
+    ObjectRecord,
+    VersionNumber,
+)
 from sos.s3.access.acl import CANNED, AclPermission, grants_of
 from sos.s3.access.bucket_settings import BLOCK_FLAGS, block_of, ownership_of
 from sos.s3.access.policy.parser import split_bindings
@@ -23,8 +33,8 @@ from sos.tools.transfer.ingest_client import IngestClient
 Command = tuple[str, ...]  # The words after `aws s3api`.
 
 
-class WithheldGrants:
-    """What the bucket ``into`` does not get from ``backed_up``. Nothing, until ``limit_to``."""
+class LaterProtection:
+    """How the bucket ``into`` departs from ``backed_up``. It does not, until ``limit_to``."""
 
     def __init__(self, ingest: IngestClient, into: str, backed_up: BucketProtection) -> None:
         self._ingest = ingest
@@ -32,17 +42,28 @@ class WithheldGrants:
         self._backed_up = backed_up
         self._present: BucketProtection | None = None
         self._object_commands: list[Command] = []  # For the first few objects.
-        self.versions: set[tuple[str, VersionNumber]] = set()  # They get a private ACL.
+        self._private: set[tuple[str, VersionNumber]] = set()
+        self._locks: dict[tuple[str, VersionNumber], ObjectLock] = {}
 
     async def limit_to(self, present: BucketProtection, check: AccessCheck) -> BucketProtection:
         """Return the protection to restore, given the ``present`` one of the original."""
         self._present = present
-        async for key, record, is_current in check.withdrawn_acls():
-            self.versions.add((key, record.version))
+        async for key, record, is_current, _ in check.withdrawn_acls():
+            self._private.add((key, record.version))
             if is_current and len(self._object_commands) < REPORTED_MAX:
                 target = ("--bucket", self._into, f"--key={key}")
                 self._object_commands.append(("put-object-acl", *target, *_acl_options(record.acl)))
+        if BucketSetting.OBJECT_LOCK in present.documents:
+            async for pair, lock in check.later_locks():
+                self._locks[pair.key, pair.record.version] = lock
         return within(self._backed_up, present)
+
+    def applied_to(self, key: str, record: ObjectRecord) -> ObjectRecord:
+        """Return the version without a withdrawn ACL, and with a later lock."""
+        name = (key, record.version)
+        if name in self._private:
+            record = replace(record, acl="")
+        return replace(record, lock=self._locks[name]) if name in self._locks else record
 
     async def commands(self, copy: BucketProtection, *, has_settings: bool) -> tuple[Command, ...]:
         """Return the commands for the finished ``copy``. They keep the original's later Denies."""
@@ -54,9 +75,15 @@ class WithheldGrants:
 
     def differences(self) -> list[ProtectionDifference]:
         """Return the differences from the backup that no comparison of settings shows."""
-        count = format_count(len(self.versions), "version")
-        text = f"The ACL of {count} is private, because the original's has changed."
-        found = [("object_acls", Consequence.STRICTER, text)] if self.versions else []
+        found = []
+        if self._private:
+            count = format_count(len(self._private), "version")
+            text = f"The ACL of {count} is private, because the original no longer has its grant."
+            found.append(("object_acls", Consequence.STRICTER, text))
+        if self._locks and BucketSetting.OBJECT_LOCK not in self._backed_up.documents:
+            count = format_count(len(self._locks), "version")
+            text = f"The original has locked {count} since, but the backup has no object lock."
+            found.append(("object_locks", Consequence.MORE_DELETABLE, text))
         return in_bucket(self._into, found)
 
 
