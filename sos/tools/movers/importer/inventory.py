@@ -202,6 +202,10 @@ class Inventory:
     def source_keys(self) -> Iterator[str]:
         return self._keys("SELECT DISTINCT key FROM source ORDER BY key")
 
+    def has_source_key_under(self, prefix: str) -> bool:
+        query = "SELECT key FROM source WHERE key >= ? ORDER BY key LIMIT 1"
+        return any(key.startswith(prefix) for (key,) in self._database.execute(query, (prefix,)))
+
     def target_keys(self) -> Iterator[str]:
         return self._keys(_TARGET_KEYS)
 

@@ -78,10 +78,13 @@ class Review:
             aspects.append(OBJECT_ACLS)
         if not aspects:
             return ""
+        effect = ""
+        if "lifecycle" in aspects:
+            effect = f"--replace lifecycle {plan.describe_lifecycle_correction()}. "
         return (
             "the bucket in SOS is more open than its source, or expires more, by its"
-            f" {', '.join(dict.fromkeys(aspects))}. --allow-more-open accepts that. To correct it:"
-            f" {options.command_for(present.bucket, aspects)}"
+            f" {', '.join(dict.fromkeys(aspects))}. --allow-more-open accepts that. {effect}"
+            f"To correct it: {options.command_for(present.bucket, aspects)}"
         )
 
     def _unexpected_owner(self, present: BucketProtection) -> str:
@@ -123,6 +126,6 @@ class Review:
             carried,
             present,
             before=before,
-            has_client_objects=self.inventory.has_client_objects,
+            inventory=self.inventory,
             options=self.options,
         )

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final
 
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
+from sos.catalog.schema.buckets.lifecycle import unpack_rules
 from sos.catalog.schema.buckets.object_lock import pack_retention
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.buckets.website import with_own_pin
@@ -38,6 +39,7 @@ from sos.s3.protection.merging import with_denies
 from sos.service.ingest.messages import BucketInfo
 from sos.shared.differences import Consequence, ProtectionDifference
 from sos.tools.movers.importer.acls import translate_acl
+from sos.tools.movers.importer.inventory import Inventory
 from sos.tools.movers.importer.options import Options
 from sos.tools.movers.importer.protection import SourceProtection, with_minio_block
 from sos.tools.movers.importer.report import BucketReport, Kind
@@ -78,14 +80,14 @@ class SettingsPlan:
         present: BucketProtection,
         *,
         before: BucketInfo | None,
-        has_client_objects: bool,
+        inventory: Inventory,
         options: Options,
     ) -> None:
         self._source = source
         self._carried = carried
         self._present = present
         self._before = before
-        self._has_client_objects = has_client_objects
+        self._has_client_objects = inventory.has_client_objects
         self._options = options
         self._findings: list[Callable[[BucketReport], None]] = []
         self._unfinished: set[BucketSetting] = set()  # They will still differ from the source's.
@@ -105,10 +107,11 @@ class SettingsPlan:
         self.allows_acls = not (self._withholds_grants or self._unknown & RESTRICTS_ACLS)
         self._limit = self._find_limit()
         self._wanted_policy: bytes | None = None
+        self._expires_more = self._has_rule_that_expires(inventory)
         self._more_open = {
             difference
             for difference in compare(self._limit, present)
-            if _exposes_or_expires(difference)
+            if self._exposes_or_expires(difference)
         }
         for setting in IMPORTED_SETTINGS:
             self._plan(setting)
@@ -144,6 +147,12 @@ class SettingsPlan:
         name = SETTINGS[setting].name
         return setting in self.stored and any(found.aspect == name for found in self._more_open)
 
+    def describe_lifecycle_correction(self) -> str:
+        """Say what --replace lifecycle does, because it also affects the harmless rules."""
+        if self._has_client_objects or not self._limit.documents.get(_LIFECYCLE):
+            return "deletes all lifecycle rules of the bucket"
+        return "replaces all lifecycle rules of the bucket with the source's"
+
     def report_to(self, report: BucketReport) -> None:
         """Report what the plan leaves out."""
         for finding in self._findings:
@@ -162,7 +171,7 @@ class SettingsPlan:
             )
             return True
         opens_more = lacks_deny or any(
-            found.aspect == "policy" and _exposes_or_expires(found)
+            found.aspect == "policy" and found.consequence is Consequence.MORE_OPEN
             for found in compare(original, carried)
         )
         if not opens_more or self._options.allow_more_open:
@@ -202,11 +211,28 @@ class SettingsPlan:
             unknown.add("cors")
         return replace(self.original.with_documents(documents), unknown=tuple(unknown))
 
+    def _has_rule_that_expires(self, inventory: Inventory) -> bool:
+        """Whether a rule that the source lacks can expire a version of one of the source's keys."""
+        permitted = unpack_rules(self._limit.documents.get(_LIFECYCLE) or b"")
+        return any(
+            rule.is_enabled
+            and rule not in permitted
+            and (rule.days, rule.date_ms, rule.noncurrent_days) != (None, None, None)
+            and inventory.has_source_key_under(rule.prefix or "")
+            for rule in unpack_rules(self.stored.get(_LIFECYCLE) or b"")
+        )
+
+    def _exposes_or_expires(self, difference: ProtectionDifference) -> bool:
+        if difference.aspect == "lifecycle":
+            return self._expires_more and difference.consequence is Consequence.MORE_DELETABLE
+        return difference.consequence is Consequence.MORE_OPEN
+
     # --- what the bucket should have --------------------------------------------------------------
     def _wanted(self, setting: BucketSetting, old: bytes | None) -> bytes | None:
         """Return the document of a faithful copy, or ``old`` if the source gives none."""
-        if self._options.has_into and setting is not _LIFECYCLE:
-            return old
+        if self._options.has_into:
+            is_obstacle = self._expires_more or "lifecycle" in self._options.replace
+            return None if setting is _LIFECYCLE and is_obstacle else old
         if setting is _POLICY:
             self._wanted_policy = self._policy(old)
             return self._wanted_policy
@@ -372,12 +398,6 @@ class SettingsPlan:
 
 def _guard_note(setting: BucketSetting) -> str:
     return f"SOS keeps its {SETTINGS[setting].selector} configuration, although the source has none"
-
-
-def _exposes_or_expires(difference: ProtectionDifference) -> bool:
-    if difference.aspect == "lifecycle":
-        return difference.consequence is Consequence.MORE_DELETABLE
-    return difference.consequence is Consequence.MORE_OPEN
 
 
 def _stricter_block(old: bytes | None, new: bytes | None) -> bytes | None:
