@@ -117,6 +117,7 @@ _ACTIONS = {
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes, and commands that await their level.
 _NOT_AFTER_UPGRADES = [
+    "PutObjectAcl.is_correction",
     "TokenSeal.former_grants",
     (9, 5),
     (12, 3),

@@ -58,7 +58,8 @@ LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not
 # `sos doctor` and the page on upgrades show these texts.
 LIMITS_BELOW: Final = {
     LEVEL_SAFE_DEFAULTS: "An undo that is under way when a default encryption or a block of SSE-C "
-    "is set can still complete.",
+    "is set can still complete. An object's ACL that an import or a restore corrects counts as a "
+    "client's change, so later runs neither replace nor delete that version.",
     LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early, stop scheduled "
     "snapshots and misdate history for `--at`. A rollback is refused if the snapshot's data is "
     "partly lost. `sos bucket show` cannot name an unmapped group whose people are still signed "

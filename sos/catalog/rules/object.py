@@ -310,7 +310,8 @@ def _revise(
     changed = revised(record)
     if isinstance(changed, Rejection):
         return Decision(changed)
-    change.revise(command.key, with_client_changes(record, changed))
+    is_correction = isinstance(command, PutObjectAcl) and command.is_correction
+    change.revise(command.key, changed if is_correction else with_client_changes(record, changed))
     return Decision(stored(view, bucket, command.key, changed), change.writes())
 
 

@@ -12,6 +12,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import LIST_KEYS_MAX
 from sos.catalog.rules.encryption_default import requires_encryption
 from sos.catalog.rules.imports import import_refusal
@@ -194,7 +195,7 @@ class IngestService:
     async def put_acl(
         self, session: CatalogSession, bucket: BucketRecord, target: ImportedVersion, acl: str
     ) -> Outcome:
-        """Replace the ACL of a version, as its owner would. Raises: Unavailable, OutcomeUnknown."""
+        """Replace the ACL of an imported version. Raises: Unavailable, OutcomeUnknown."""
         record = await session.read(
             lambda view: view.visible_version(bucket, target.key, target.version)
         )
@@ -209,6 +210,7 @@ class IngestService:
             seen_owner=record.owner,
             version=target.version,
             access_epoch=bucket.access_epoch,
+            is_correction=session.peek(lambda view: view.level() >= LEVEL_SAFE_DEFAULTS),
         )
         result = await session.propose(command)
         return DONE if isinstance(result, Stored) else outcome_of(result)

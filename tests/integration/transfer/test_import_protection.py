@@ -345,6 +345,49 @@ def test_folder_goes_into_a_public_bucket_only_by_name(node, new, bucket, status
     assert status("k") == 200
 
 
+def test_only_a_rule_that_can_expire_a_file_stops_a_folder(node, new, bucket, tmp_path):
+    (tmp_path / "page").write_text("page")
+    new.create_bucket(Bucket=bucket)
+    rules = [
+        {"Filter": {}, "AbortIncompleteMultipartUpload": {"DaysAfterInitiation": 7}},
+        {"Filter": {"Prefix": "logs/"}, "Expiration": {"Days": 7}},
+    ]
+    configuration = {"Rules": [rule | {"Status": "Enabled"} for rule in rules]}
+    new.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=configuration)
+    words = ["import", "--from", str(tmp_path), "--into", bucket]
+    words += ["--admin", f"127.0.0.1:{node.admin_port}"]
+
+    assert CliRunner().invoke(sos, words, env=isolated_variables({})).exit_code == 0
+    new.head_object(Bucket=bucket, Key="page")
+    assert len(new.get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]) == 2
+
+    (tmp_path / "logs").mkdir()
+    (tmp_path / "logs" / "k").write_text("log")
+    done = CliRunner().invoke(sos, words, env=isolated_variables({}))
+    assert error_code(new.head_object, Bucket=bucket, Key="logs/k") == "404"
+    assert "deletes all lifecycle rules of the bucket" in done.stdout
+
+
+def test_corrected_acl_is_no_change_by_a_client(node, old, new, bucket, run):
+    run_json(node, "cluster", "raise-level", "--yes")
+    open_bucket(old, bucket)
+    for key in ("gone", "k", "ours"):
+        old.put_object(Bucket=bucket, Key=key, ACL="public-read")
+    run()
+    new.put_object_acl(Bucket=bucket, Key="ours", ACL="public-read-write")
+    for key in ("gone", "k", "ours"):
+        old.put_object_acl(Bucket=bucket, Key=key, ACL="private")
+    assert run_printed(run()) == 0
+    old.put_object(Bucket=bucket, Key="k", Body=b"new")
+    for key in ("gone", "ours"):
+        old.delete_object(Bucket=bucket, Key=key)
+
+    assert problems(run("--delete", "--yes")) == [("conflict", "ours")]
+
+    assert new.get_object(Bucket=bucket, Key="k")["Body"].read() == b"new"
+    assert error_code(new.head_object, Bucket=bucket, Key="gone") == "404"
+
+
 # --- MinIO ----------------------------------------------------------------------------------------
 @pytest.fixture
 def from_minio(node, minio, bucket):

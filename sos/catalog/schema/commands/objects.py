@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, NamedTuple
 
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.fields import BucketName, Codec, Md5, ObjectKey, Tags, text
 from sos.catalog.schema.model import (
@@ -178,6 +178,8 @@ class PutObjectAcl:
     seen_owner: Annotated[AccountId, Codec(text)]  # It can also be "" or "root".
     version: VersionNumber | None = None
     access_epoch: int = 0
+    # An import or a restore corrects its own copy, which does not count as a client's change.
+    is_correction: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
 
 
 @value()
