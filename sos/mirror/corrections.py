@@ -169,6 +169,7 @@ class _Narrowing:
             for policy in policies
             for statement in policy.statements
         )
+        has_deny |= any(policy.kms_denies for policy in policies)
         return not has_deny and self._exceeds(part, self._there)
 
     def _exceeds(self, part: IdentityRecord, limit: Layers) -> bool:

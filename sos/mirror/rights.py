@@ -19,12 +19,14 @@ from sos.mirror.rule_comparison import (
     more_open,
     stricter,
     uncompared,
+    uncompared_kms,
 )
 from sos.mirror.sign_ons import sign_on_differences
 from sos.s3.access.acl import AUTHENTICATED_USERS, grants_of
 from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, all_holders, holders_of
 from sos.s3.access.policy.model import Effect
 from sos.s3.access.policy.references import number_in, references
+from sos.s3.protection.identity_rights import kms_digests
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
 from sos.s3.protection.named_policy import NamedPolicy
 from sos.service.mirror.messages import Layers
@@ -75,6 +77,8 @@ def rights_differences(
             "The source ran a release before 0.9.0, so it is unknown whether these can also "
             f"{abilities} there: {', '.join(labels)}. Compare their policies at both sites."
         )
+    if namesakes.with_other_kms_denies:
+        yield uncompared_kms(", ".join(namesakes.with_other_kms_denies))
     yield from trust_differences(comparison, holders)
     yield from sign_on_differences(comparison, groups)
     if not rights.is_complete:
@@ -133,6 +137,7 @@ class _Namesakes:
     def __init__(self, comparison: RuleComparison) -> None:
         # The labels of holders, by their abilities that the source does not report.
         self.uncompared: dict[str, list[str]] = {}
+        self.with_other_kms_denies: list[str] = []  # Labels.
         self._comparison = comparison
         self._searches = 0
         # The records after their corrections, by unique id.
@@ -151,6 +156,8 @@ class _Namesakes:
         here = comparison.here(holder)
         if original and not comparison.has_expired_there(digest):
             yield from self._changed(holder, here, comparison.there(holder, original.layers))
+            if kms_digests(here) != kms_digests(original.layers) and comparison.abilities(here):
+                self.with_other_kms_denies.append(holder.label)
             if unreported := comparison.uncompared_abilities(here):
                 self.uncompared.setdefault(unreported, []).append(holder.label)
             if comparison.outlasts_original(holder) and comparison.abilities(here):
@@ -191,7 +198,8 @@ class _Namesakes:
                 yield more_open(f"{text} {self._narrowing_advice(holder, there)}")
         # ``sos.mirror.protection`` reports the holders without any access here, together with the
         # missing ones.
-        if all(here) and (abilities := self._comparison.only_there(here, there)):
+        has_rules = all(any(rule.actions for rule in layer) for layer in here)
+        if has_rules and (abilities := self._comparison.only_there(here, there)):
             text = f"{subject} can {abilities} at the source where it cannot here."
             if abilities == READ_PREFIX_HISTORY:
                 text += f" {_REPEAT_GRANT.format(site='here')}"

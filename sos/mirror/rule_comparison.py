@@ -231,5 +231,12 @@ def stricter(message: str) -> AspectDifference:
     return "identities", Consequence.STRICTER, message
 
 
+def uncompared_kms(labels: str) -> AspectDifference:
+    return uncompared(
+        f"The Denies on aws:kms objects differ between the sites for: {labels}. Give them the same "
+        "Denies of kms:Decrypt and kms:GenerateDataKey. A source before 0.10.0 reports none."
+    )
+
+
 def uncompared(message: str) -> AspectDifference:
     return UNCOMPARED_RIGHTS, Consequence.OTHER, message

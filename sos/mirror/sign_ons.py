@@ -16,13 +16,20 @@ from sos.catalog.schema.security.identities import ProviderRecord
 from sos.catalog.schema.security.identity_tables import issuer_digest
 from sos.mirror.client import quoted
 from sos.mirror.corrections import command
-from sos.mirror.rule_comparison import NO_SESSIONS, RuleComparison, more_open, stricter, uncompared
+from sos.mirror.rule_comparison import (
+    NO_SESSIONS,
+    RuleComparison,
+    more_open,
+    stricter,
+    uncompared,
+    uncompared_kms,
+)
 from sos.s3.access.holders import SignOnHolder, sign_on_label
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.model import Effect
 from sos.s3.access.sign_on_groups import EVERYONE
 from sos.s3.access.stored_principals import managed_policies
-from sos.s3.protection.identity_rights import make_rule
+from sos.s3.protection.identity_rights import kms_digests, make_rule
 from sos.s3.protection.session_rights import may_sign_in
 from sos.service.mirror.messages import Layers, SignOnRights
 from sos.shared.differences import AspectDifference
@@ -126,6 +133,12 @@ class _Issuer:
             if abilities := comparison.only_there(here, there):
                 text = f"{subject} can {abilities} at the source where it cannot here."
                 yield stricter(f"{text} Compare `{self._show_command()}` at both sites.")
+            # A group's Deny also limits what a member gets through another group.
+            if kms_digests(here) != kms_digests(there) and self._has_access():
+                yield uncompared_kms(label)
+
+    def _has_access(self) -> bool:
+        return any(map(self._comparison.abilities, self._here.values()))
 
     def _layers(self, provider: ProviderRecord, group: str) -> Layers:
         """Return the local rights of ``group``, or anonymous rights if it cannot sign in."""

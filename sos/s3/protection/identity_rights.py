@@ -8,6 +8,7 @@ The rules serve only for reports, and never authorize a request.
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache
@@ -17,12 +18,14 @@ from typing import TYPE_CHECKING, Final
 from sos.base.names.admin_actions import ADMIN_ACTIONS
 from sos.base.names.leading_slash import without_leading_slash
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
-from sos.s3.access.actions import BYPASS, LIST
+from sos.s3.access.actions import BYPASS, GET, LIST, PUT
 from sos.s3.access.granting import CREATE_KEY, GRANTING_ACTIONS, own_paths
 from sos.s3.access.holders import Holder, KeyHolder, SignOnHolder
 from sos.s3.access.limited_keys import is_limited
+from sos.s3.access.policy.kms_denies import CALLER_ACCOUNT, KMS_ACTIONS, OBJECT_ARN
 from sos.s3.access.policy.model import Effect, Policy, Statement
 from sos.s3.access.policy.patterns import Pattern, Template, unescape_pattern
+from sos.s3.access.policy.references import values_of
 from sos.s3.access.prediction import OPERATIONS, Target, exceeded_limit
 from sos.s3.access.principal import Principal, principal_of
 from sos.s3.protection.description import paths_in
@@ -106,6 +109,7 @@ class RuleReader:
         layers += [self._rules(policy.statements, principal) for policy in principal.narrowing]
         if isinstance(holder, KeyHolder) and is_limited(holder.key):
             layers.append(self._limits(holder.key))
+        layers[0] += self._kms_rules(principal)
         return tuple(layers)
 
     def of_bucket(self, policy: Policy | None, principal: Principal) -> tuple[Rule, ...]:
@@ -123,6 +127,26 @@ class RuleReader:
 
     def _mask(self, chosen: frozenset[str]) -> int:
         return sum(1 << bit for bit, action in enumerate(self._actions) if action in chosen)
+
+    def _kms_rules(self, principal: Principal) -> tuple[Rule, ...]:
+        """Return one rule whose condition is a digest of the Denies on the KMS key, if any apply.
+
+        The rule has no actions, so it changes no comparison of rules, also at a site of 0.9.0.
+        """
+        accounts = dict.fromkeys((CALLER_ACCOUNT, *RESOURCE_ACCOUNT_KEYS), self._account.number)
+        known = {**principal.context, **accounts}
+        denies: set[str] = set()
+        for statement, exempt_names in principal.kms_denies:
+            undecided = undecided_conditions(statement, known)
+            if undecided is None or _also_denies_objects(statement):
+                continue
+            conditions = make_rule(0, (), conditions=undecided).conditions
+            exempt = sorted(pattern.text for pattern in exempt_names)
+            bucket = self._bucket.name if OBJECT_ARN in statement.condition_keys else ""
+            actions = filter(statement.covers, KMS_ACTIONS)
+            denies.update(ascii((action, conditions, exempt, bucket)) for action in actions)
+        rule = make_rule(0, (), is_deny=True)._replace(conditions=(_digest("Deny", "kms", denies),))
+        return (rule,) if denies else ()
 
     def _limits(self, key: AccessKeyRecord) -> tuple[Rule, ...]:
         """Express a key's limits on buckets, prefixes and the access level as rules."""
@@ -212,6 +236,21 @@ class RuleReader:
         yield make_rule(mask & self._on_bucket, _ALL_KEYS, False, is_deny, undecided)
         listed = prefix.values if prefix else _ALL_KEYS
         yield make_rule(mask & self._listings, listed, False, is_deny, others)
+
+
+def kms_digests(layers: Layers) -> set[tuple[bytes, ...]]:
+    """Return a value that is equal for two holders with the same Denies on the KMS key."""
+    return {rule.conditions for rule in chain(*layers) if rule.is_deny and not rule.actions}
+
+
+def _also_denies_objects(statement: Statement) -> bool:
+    """Whether a Deny on the KMS key refuses nothing beyond what its rules for objects refuse."""
+    return (
+        statement.covers(GET)
+        and statement.covers(PUT)
+        and "*" in values_of(json.loads(statement.text), "Resource")
+        and not any(key.startswith("s3:") for key in statement.condition_keys)
+    )
 
 
 def undecided_conditions(statement: Statement, known: Mapping[str, str]) -> list[Condition] | None:

@@ -54,7 +54,10 @@ class Description:
 
 
 class Rule(NamedTuple):
-    """What a statement or a key's limit says about one bucket."""
+    """What a statement or a key's limit says about one bucket.
+
+    A Deny without actions carries a digest of the holder's Denies on the KMS key.
+    """
 
     is_deny: bool
     actions: bytes  # A little-endian set of bits, which index ``SourceRights.actions``.

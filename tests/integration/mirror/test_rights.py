@@ -353,3 +353,28 @@ def test_right_to_list_uploads_is_compared_by_folder(sites):
             create_with(node, name, allow(action, f"arn:aws:s3:::{BUCKET}", Condition=condition))
     follow(sites, BUCKET)
     assert named(differences(sites, "verify", BUCKET)[OPEN]) == {"wider", "KEYOFWIDER"}
+
+
+def test_kms_deny_that_differs_between_the_sites_fails_strict(sites):
+    (source,), (target,) = sites.source.nodes, sites.target.nodes
+
+    def deny(node, action):
+        account = {"StringEquals": {"kms:CallerAccount": account_arn(node).rpartition(":")[2]}}
+        document = policy(allow(action, "*", Effect="Deny", Condition=account))
+        iam = aws_client(node, "iam")
+        iam.put_user_policy(UserName="app", PolicyName="kms", PolicyDocument=document)
+
+    def found():
+        return differences(sites, "promote", BUCKET, "--dry-run")
+
+    for node in (source, target):
+        create_writer(node, "app")
+    deny(source, "kms:Decrypt")
+    follow(sites, BUCKET)
+
+    assert "aws:kms objects differ" in found()[NOTE]
+    assert run(target, "mirror", "verify", BUCKET, "--strict").exit_code == 1
+    deny(target, "kms:GenerateDataKey")
+    assert "user app, key KEYOFAPP" in found()[NOTE]
+    deny(target, "kms:Decrypt")
+    assert found() == {}

@@ -16,7 +16,7 @@ from tests.support.cluster.identity import allow, aws_client, create_user, crede
 from tests.support.cluster.kms_label import KMS, configure, kms_rule, label
 from tests.support.cluster.losses import lose_objects
 from tests.support.cluster.mirror_commands import differences, follow, put, rows
-from tests.support.cluster.mirror_rights import BUCKET, DRY_RUN, OUTDATED
+from tests.support.cluster.mirror_rights import BUCKET, DRY_RUN, NOTE, OUTDATED, create_with
 from tests.support.cluster.mirrors import Sites
 from tests.support.cluster.nodes import (
     MASTER_KEY,
@@ -293,11 +293,18 @@ def test_mirror_works_between_the_releases_in_both_directions(tmp_path, old):
             for cluster, program in zip((source, target), programs, strict=True):
                 replace(cluster, cluster.nodes[0], program)
             # Only the recorded contact shows that the source's rights are recent.
-            assert OUTDATED not in differences(sites, *DRY_RUN)
+            assert OUTDATED not in differences(sites, *DRY_RUN, exit_code=1)
             link.heal()
             put(sites, BUCKET, "-".join(program.name for program in programs))
             rows(sites, "wait", BUCKET)
             sites.wait_equal(BUCKET)
+            if programs[0] == old:
+                no_kms = allow("kms:Decrypt", "*", Effect="Deny")
+                for cluster in (source, target):
+                    create_with(cluster.nodes[0], "app", allow("s3:GetObject", "*"), no_kms)
+            # A source of 0.9.0 does not report its Denies on the KMS key.
+            found = differences(sites, "promote", BUCKET, "--dry-run")
+            assert set(found) == ({NOTE} if programs[0] == old else set())
 
         assert differences(sites, "promote", BUCKET, "--yes", "--strict") == {}
         for cluster in (source, target):
