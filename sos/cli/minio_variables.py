@@ -56,6 +56,7 @@ class Variables:
                 f"MINIO_CONFIG_ENV_FILE {path}: {doubt}" for doubt in doubtful_lines(lines)
             ]
         self.others = {name: text for name, text in given.items() if not name.startswith("MINIO_")}
+        self.empty = {name for name, text in given.items() if not text}  # With the prefix.
         self.unused = {
             name.removeprefix("MINIO_"): text
             for name, text in sorted(given.items())

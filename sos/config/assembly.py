@@ -75,6 +75,7 @@ class Draft:
     # Values by section and name. A setting that no source mentions is absent.
     given: dict[str, dict[str, Any]] = field(default_factory=lambda: defaultdict(dict))
     invalid_keys: set[str] = field(default_factory=set)  # Given, but rejected by the parser.
+    sources: dict[str, str] = field(default_factory=dict)  # What gave each value, by its key.
     data_flags: Sequence[str] = ()  # Every value of a repeated --data.
     problems: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
@@ -82,6 +83,9 @@ class Draft:
     def is_missing(self, section: str, name: str) -> bool:
         """Whether a required setting is absent. An invalid one has been reported already."""
         return not self.given[section].get(name) and f"{section}.{name}" not in self.invalid_keys
+
+    def refuse_empty(self, key: str) -> None:
+        self.problems.append(f"{self.sources[key]} is empty: give a value, or leave it out")
 
 
 def build_config(draft: Draft, *, cores: int) -> Config | None:
@@ -475,9 +479,9 @@ def _with_master_keys(given: Secrets, draft: Draft) -> Secrets:
             path = path and os.path.abspath(path)
             return replace(given, master_key=",".join(keys), master_key_file=path)
         draft.problems.append(problem)
-    elif empty := [name for name, field in fields.items() if field in draft.given["secrets"]]:
+    elif empty := [field for field in fields.values() if field in draft.given["secrets"]]:
         # An unset shell variable must not start a node that stores its secrets in clear.
-        draft.problems.append(f"{empty[0]} is empty: give a value, or leave it out")
+        draft.refuse_empty(f"secrets.{empty[0]}")
     return replace(given, master_key="", master_key_file="", master_key_command="")
 
 

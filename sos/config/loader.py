@@ -31,6 +31,9 @@ _BY_ENV: Final = {setting.variable: setting for setting in SETTINGS}
 _BY_FLAG: Final = {
     setting.option.flag: setting for setting in SETTINGS if not setting.option.is_secret
 }
+_TLS_FILES: Final = tuple(
+    setting for setting in SETTINGS if setting.name in ("tls_ca", "tls_cert", "tls_key")
+)
 # The file's name, and the variables of other commands that may run in the same shell.
 _OTHER_ENV: Final = (
     INSIDE_RESTORE,
@@ -94,8 +97,15 @@ def load_draft(
             _read_file(file, draft)
     except ConfigProblems as error:
         return None, Draft(problems=list(error.problems))
+    from_file = dict(draft.sources)
     _read_environment(environment, draft)
     _read_flags(flags, draft)
+    # An unset shell variable must not turn a certificate off. The file may have empty values,
+    # because `sos config check` prints them.
+    for setting in _TLS_FILES:
+        is_overridden = draft.sources.get(setting.key) != from_file.get(setting.key)
+        if is_overridden and not draft.given[setting.section][setting.name]:
+            draft.refuse_empty(setting.key)
     return build_config(draft, cores=cores or usable_cpus()), draft
 
 
@@ -143,6 +153,7 @@ def _parse_into(draft: Draft, setting: Setting, text: str, source: str) -> None:
         else:
             cleaned = text if value_format.keeps_blanks else trim(text)
         draft.given[setting.section][setting.name] = value_format.parse(cleaned)
+        draft.sources[setting.key] = source
     except ValueError as error:
         shown = "" if setting.option.is_secret else f" {without_keys(text)!r}"
         draft.problems.append(f"{source}{shown}: {error}")

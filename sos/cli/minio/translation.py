@@ -102,6 +102,12 @@ def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
     if encrypts and not config.secrets.master_key:
         variables.fail("MINIO_KMS_AUTO_ENCRYPTION needs MINIO_KMS_SECRET_KEY")
         encrypts = None
+    for name in ("MINIO_KMS_SECRET_KEY", "MINIO_KMS_SECRET_KEY_FILE"):
+        if name in variables.empty and not config.secrets.master_key:
+            variables.warnings.append(
+                f"{name} is empty, so SOS has no master key and stores secret keys unencrypted: "
+                "give a value, or leave it out"
+            )
     folders = resources.reserved_folders(config.node.data)
     s3_address = settings["SOS_S3"] or (_DEFAULTS | variables.others)["SOS_S3"]
     addresses = (s3_address, console.get("SOS_ADMIN", ""))

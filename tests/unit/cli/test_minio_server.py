@@ -70,6 +70,14 @@ def test_doubtful_environment_file_stops_only_a_new_store(configure, tmp_path, m
     assert sum("MINIO_CONFIG_ENV_FILE" in each for each in config.warnings) == 2
 
 
+@pytest.mark.parametrize("name", ["KMS_SECRET_KEY", "KMS_SECRET_KEY_FILE"])
+def test_empty_kms_key_warns_unless_another_source_has_a_key(configure, monkeypatch, name):
+    (warning,) = configure(**{name: ""}).warnings
+    assert warning.startswith(f"MINIO_{name} is empty")
+    monkeypatch.setenv("SOS_MASTER_KEY", "ab" * 32)
+    assert configure(**{name: ""}).warnings == ()
+
+
 def test_a_node_gets_every_master_key_for_a_rotation(configure, monkeypatch):
     keys = [bytes([number]) * 32 for number in range(3)]
     monkeypatch.setenv("SOS_MASTER_KEY", keys[2].hex())

@@ -218,6 +218,19 @@ def test_empty_value_does_not_select_the_default(flag: str, expected: str) -> No
         load({"data": "/tmp/x", "name": "n1", flag: ""}, environment={}, cores=2)
 
 
+@pytest.mark.parametrize("text", ["", " "])
+@pytest.mark.parametrize(
+    "flag",
+    [f"{port}-tls-{part}" for port in ("s3", "admin", "node") for part in ("cert", "key")]
+    + ["node-tls-ca"],
+)
+def test_empty_value_does_not_turn_a_certificate_off(flag: str, text: str) -> None:
+    with pytest.raises(ConfigProblems, match=f"--{flag} is empty"):
+        load({"data": "/tmp/x", flag: text}, environment={}, cores=2)
+    variable = "SOS_" + flag.upper().replace("-", "_")
+    assert any(f"{variable} is empty" in problem for problem in _problems({variable: text}))
+
+
 def test_root_keys_come_in_pairs_and_are_never_shown() -> None:
     """No secret appears in the output or in the text of a problem."""
     assert any("both or none" in p for p in _problems({"SOS_ROOT_ACCESS_KEY": "admin"}))

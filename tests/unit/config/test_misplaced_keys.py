@@ -55,7 +55,7 @@ def test_an_empty_source_does_not_start_a_node_without_a_master_key(tmp_path, va
     flags = {"data": str(tmp_path)}
     with pytest.raises(ConfigProblems) as refused:
         load(flags, environment={f"SOS_{variable}": text})
-    assert "is empty" in refused.value.problems[0]
+    assert f"SOS_{variable} is empty" in refused.value.problems[0]
     assert load(
         flags, environment={f"SOS_{variable}": text, "SOS_MASTER_KEY": HEX}
     ).secrets.master_key
