@@ -15,7 +15,7 @@ from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists
 from sos.iam.scope import Scope, noun
 from sos.iam.tags import shown_tags, with_tags, without_tags
-from sos.s3.access.group_lockout import without_lockout
+from sos.s3.access.group_lockout import without_lockout, without_stale_lockout
 from sos.s3.access.policy.binding import shown_policy
 from sos.shared.iam_results import Description, Identity, NamedDocument
 from sos.shared.iam_shapes import (
@@ -172,7 +172,7 @@ def list_tags(scope: Scope, kind: IdentityKind, paging: Paging, *, name: Name) -
 @action("Set{}Status", On.OPERATOR_ONLY, USER, GROUP, ROLE)
 def set_status(scope: Scope, kind: IdentityKind, *, name: Name, enabled: bool) -> None:
     """Enable or disable a {}."""
-    record = replace(scope.identity(kind, name), enabled=enabled)
+    record = replace(without_stale_lockout(scope.identity(kind, name)), enabled=enabled)
     scope.draft.put(without_lockout(record) if enabled and kind is GROUP else record)
 
 

@@ -1,7 +1,7 @@
 """The actions of `sos import --identities`. Pure.
 
 Each one creates an entry whole, or confirms that an equal one exists. The only change to an entry
-is to disable a key that MinIO has disabled.
+is to disable a key or a group that MinIO has disabled, and to add members to such a group.
 In a dry run, the policies, groups and user that an entry refers to need not exist yet.
 """
 
@@ -18,7 +18,7 @@ from sos.iam.actions import groups, identities, keys, minio
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
-from sos.s3.access.group_lockout import without_lockout
+from sos.s3.access.group_lockout import has_lockout, is_locked_out, without_lockout
 from sos.s3.access.policy.text import in_minio_dialect, is_same_policy
 from sos.shared.iam_shapes import Name, PolicyName, Shape, Text
 
@@ -26,6 +26,10 @@ from sos.shared.iam_shapes import Name, PolicyName, Shape, Text
 class Imported(Shape, frozen=True):
     is_new: bool
     is_newly_disabled: bool = False
+
+
+class ImportedGroup(Imported, frozen=True):
+    has_lockout: bool = False  # Release 0.9.0 never sets this.
 
 
 @action("ImportMinioPolicy", On.OPERATOR_ONLY)
@@ -52,16 +56,22 @@ def import_group(
     enabled: bool,
     policies: tuple[PolicyName, ...] = (),
     dry_run: bool = False,
-) -> Imported:
+) -> ImportedGroup:
     """Create an empty group from MinIO, unless one with the same rights exists."""
     if old := minio.find_identity(scope, GROUP, name):
-        return _require_equal(
-            status=old.enabled == enabled,
+        _require_equal(
+            status=old.enabled or not enabled,
             policies=_has_exactly_policies(scope, without_lockout(old), policies),
+        )
+        is_newly_disabled = not enabled and not has_lockout(old)
+        if is_newly_disabled and not dry_run:
+            minio.put_group(scope, name=name, enabled=False)
+        return ImportedGroup(
+            is_new=False, is_newly_disabled=is_newly_disabled, has_lockout=not enabled
         )
     scope = _rehearsal(scope, policies) if dry_run else scope
     minio.put_group(scope, name=name, enabled=enabled, policies=policies)
-    return Imported(is_new=True)
+    return ImportedGroup(is_new=True, has_lockout=not enabled)
 
 
 @action("ImportMinioUser", On.OPERATOR_ONLY, USER)
@@ -85,9 +95,17 @@ def import_user(
                 _rehearsal(scope) if dry_run else scope, USER, name=name, enabled=False
             )
             return Imported(is_new=False, is_newly_disabled=True)
+        locking = _new_lockouts(scope, old, member_of)
+        if locking and _secret(scope, key) == secret_access_key:
+            for group in locking:
+                groups.add_member(
+                    _rehearsal(scope) if dry_run else scope, name=group, user_name=name
+                )
+            return Imported(is_new=False, is_newly_disabled=True)
         return _require_equal(
             secret=_secret(scope, key) == secret_access_key,
-            status=old.enabled == enabled and key.is_usable,
+            # Release 0.9.0 imported the members of a disabled group as disabled.
+            status=(old.enabled == enabled or is_locked_out(scope.draft, old)) and key.is_usable,
             policies=_has_exactly_policies(scope, old, policies),
             groups={group.name for group in scope.groups_of(old)} == set(member_of),
         )
@@ -155,6 +173,14 @@ def import_service_account(
         enabled=enabled,
     )
     return Imported(is_new=True)
+
+
+def _new_lockouts(scope: Scope, user: IdentityRecord, member_of: tuple[str, ...]) -> list[str]:
+    """Return the groups in ``member_of`` that lock their members out, and lack ``user``."""
+    found = filter(None, (minio.find_identity(scope, GROUP, name) for name in member_of))
+    return [
+        group.name for group in found if has_lockout(group) and group.unique_id not in user.groups
+    ]
 
 
 def _refuse_deleted(scope: Scope, *labels: str) -> None:

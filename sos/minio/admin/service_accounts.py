@@ -21,7 +21,7 @@ from sos.minio.admin import errors
 from sos.minio.admin.policies import shown_document
 from sos.minio.admin.routes import own_name, require, root_name, route, signed
 from sos.minio.admin.users import identity
-from sos.s3.access.group_lockout import is_locked_out
+from sos.s3.access.group_lockout import is_locked_out, without_stale_lockout
 from sos.s3.errors import AccessDenied
 from sos.shared.iam_shapes import Text, date_of
 
@@ -173,7 +173,8 @@ def _inherited_documents(scope: Scope, user: str) -> list[str]:
     record = identity(scope, USER, user)
     if is_locked_out(scope.draft, record):
         return []
-    holders = [record, *(group for group in scope.groups_of(record) if group.enabled)]
+    groups = map(without_stale_lockout, scope.groups_of(record))
+    holders = [record, *(group for group in groups if group.enabled)]
     inline = [text for holder in holders for _, text in holder.inline_policies]
     return inline + [policy.document for holder in holders for policy in scope.policies_of(holder)]
 

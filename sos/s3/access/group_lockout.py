@@ -11,6 +11,8 @@ import json
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.schema.security.identities import IdentityKind
+
 if TYPE_CHECKING:
     from sos.catalog.rules.identity_reader import IdentityReader
     from sos.catalog.schema.security.identities import IdentityRecord
@@ -28,6 +30,15 @@ def without_lockout(group: IdentityRecord) -> IdentityRecord:
     return replace(group, inline_policies=tuple(others))
 
 
+def without_stale_lockout(record: IdentityRecord) -> IdentityRecord:
+    """Drop the lockout of an enabled group. Release 0.9.0 enables a group and leaves it there."""
+    is_stale = record.kind is IdentityKind.GROUP and record.enabled
+    return without_lockout(record) if is_stale and _LOCKOUT in record.inline_policies else record
+
+
+def has_lockout(group: IdentityRecord) -> bool:
+    return not group.enabled and _LOCKOUT in group.inline_policies
+
+
 def is_locked_out(reader: IdentityReader, user: IdentityRecord) -> bool:
-    groups = filter(None, map(reader.identity, user.groups))
-    return any(_LOCKOUT in group.inline_policies for group in groups)
+    return any(map(has_lockout, filter(None, map(reader.identity, user.groups))))

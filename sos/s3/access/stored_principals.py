@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.s3.access.group_lockout import without_stale_lockout
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.model import Effect, Policy, PolicyKind, merge_policies
 from sos.s3.access.policy.parser import parse_policy
@@ -147,7 +148,7 @@ def identity_arn(account: Principal, record: IdentityRecord) -> str:
 
 def policies_of(reader: IdentityReader, record: IdentityRecord) -> Iterator[Policy]:
     owner = f"{record.kind.name.lower()} {record.name}"
-    for name, document in record.inline_policies:
+    for name, document in without_stale_lockout(record).inline_policies:
         yield _parsed(document, PolicyKind.IDENTITY, f"inline policy {name} of {owner}")
     yield from managed_policies(reader, record.attached_policies)
 

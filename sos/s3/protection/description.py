@@ -28,6 +28,7 @@ from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES,
 from sos.catalog.schema.tables import SCHEDULES
 from sos.s3.access.acl import accounts_in
 from sos.s3.access.actions import WITH_SOS_ACTIONS
+from sos.s3.access.group_lockout import without_stale_lockout
 from sos.s3.access.policy.binding import find_account
 from sos.s3.access.policy.model import ARN_PREFIX, S3_SCOPE, Effect, PolicyKind, Resource
 from sos.s3.access.policy.namesakes import names_of
@@ -188,7 +189,8 @@ def _rules_by_holder(
     for record in mentioning(rows, IDENTITIES, "Deny", bucket, *managed):
         holder = f"{record.kind.name.lower()} {record.name}"
         attached = filter(None, map(managed.get, record.attached_policies))
-        for document in (*dict(record.inline_policies).values(), *attached):
+        inline = dict(without_stale_lockout(record).inline_policies)
+        for document in (*inline.values(), *attached):
             yield record.account, holder, _rules_on(document, bucket, drops_slash)
     for key in mentioning(rows, ACCESS_KEYS, "Deny", bucket):
         if key.policy:

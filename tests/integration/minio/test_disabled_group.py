@@ -6,7 +6,10 @@ import boto3
 import pytest
 from botocore.config import Config
 
-from tests.support.cluster.identity import allow, policy
+from sos.admin.signing import RANDOM_BYTES, seal_secret
+from sos.s3.access.group_lockout import _LOCKOUT
+from tests.support.cluster.identity import allow, aws_client, policy
+from tests.support.cluster.nodes import ROOT_SECRET_KEY
 from tests.support.cluster.operator import post, run, run_json, succeed
 from tests.support.s3 import minio_admin
 from tests.support.s3.minio import outcome
@@ -123,6 +126,34 @@ def test_imported_disabled_group_locks_out_a_later_member(node, root):
     action = {"action": "ImportMinioGroup", "arguments": {"GroupName": "idle", "Enabled": False}}
     for is_new in (True, False):
         reply = post(node, "/iam", actions=[action]).body
-        assert reply["results"] == [{"IsNew": is_new}]
+        assert reply["results"] == [{"IsNew": is_new, "HasLockout": True}]
     succeed(node, "group", "add-user", "idle", name)
     assert read(user.client(), name) == "AccessDenied"
+
+
+def test_lockout_of_a_group_that_an_older_release_has_enabled_is_void(node, root):
+    user = new_member(root)
+    name = user.access_key
+    label, document = _LOCKOUT  # Release 0.9.0 leaves it in place when it enables the group.
+    iam = aws_client(node, "iam")
+    iam.put_group_policy(GroupName=name, PolicyName=label, PolicyDocument=document)
+    assert read(user.client(), name) == "ok"
+    succeed(node, "group", "disable", name)
+    assert read(user.client(), name) == "ok"
+
+
+@pytest.mark.parametrize("is_member", [True, False])
+def test_repeated_import_locks_out_until_the_group_is_enabled(node, root, is_member):
+    user = new_member(root)
+    name = user.access_key
+    set_member(root, name, is_member=is_member)
+    group = {"GroupName": name, "Enabled": False}
+    post(node, "/iam", actions=[{"action": "ImportMinioGroup", "arguments": group}])
+    if not is_member:
+        member = {"UserName": name, "Enabled": True, "MemberOf": [name]}
+        sealed = {"SecretAccessKey": seal_secret(ROOT_SECRET_KEY, SECRET, salt=bytes(RANDOM_BYTES))}
+        action = {"action": "ImportMinioUser", "arguments": member, "sealed_arguments": sealed}
+        assert post(node, "/iam", actions=[action]).body["results"][0]["IsNewlyDisabled"]
+    assert read(user.client(), name) == "AccessDenied"
+    set_status(root, name, "enabled")
+    assert read(user.client(), name) == "ok"

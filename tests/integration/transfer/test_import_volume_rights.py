@@ -126,7 +126,9 @@ def test_rights_and_settings_are_those_of_minio(release, tmp_path, request):
     # Older releases let the members of a disabled group work. The import follows the newer ones.
     suspended = {"idle": "", "of-idle": ""} if release in ("2023.08", "2024.02") else {}
     assert observe(s3_client(node), node.s3_port) == in_minio | suspended
-    assert any("'idle' counts as disabled" in note for note in report["notes"])
+    assert any("'idle' is locked out" in note for note in report["notes"])
+    sos_json("group", "enable", "paused", *admin_of(node))
+    assert "get" in rights(s3_client(node), node.s3_port, "of-idle")
     assert [in_minio[name] for name in ("limited", "edited", None)] == ["get", "get delete", "open"]
     assert any("not carried over: 'scanner'." in note for note in report["notes"])
     assert sos_json("bucket", "quota", "shop", *admin_of(node))["quota"]["bytes"] == 1024 * 1024

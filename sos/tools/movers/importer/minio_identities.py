@@ -61,6 +61,7 @@ class IdentityImport:
         self._root_secret = root_secret
         self._carried_over: set[_Entry] = set()
         self._left_out: set[_Entry] = set()
+        self._with_lockout: set[_Entry] = set()  # The groups that lock their members out in SOS.
         self._created_keys: list[_Entry] = []
         # The active keys in SOS whose entry in MinIO was not carried over, as after a new Deny.
         self.outdated_keys = Sample()
@@ -103,15 +104,16 @@ class IdentityImport:
     async def _import_user(self, name: str, groups: list[str]) -> None:
         user = self._export.users[name]
         policies = self._export.user_mappings.get(name, Attachment()).names
-        # MinIO suspends the members of a disabled group. SOS only ignores what the group allows.
         disabled = [group for group in groups if self._export.groups[group].status not in _ENABLED]
+        # A node of release 0.9.0 gives a disabled group no lockout, so its members arrive disabled.
+        needs_disabling = any(("group", group) not in self._with_lockout for group in disabled)
         if disabled:
             self._report.notes.append(
-                f"The user {name!r} counts as disabled, because its group {disabled[0]!r} is."
+                f"The user {name!r} is locked out, because its group {disabled[0]!r} is disabled."
             )
         arguments = {
             "UserName": name,
-            "Enabled": user.status in _ENABLED and not disabled,
+            "Enabled": user.status in _ENABLED and not needs_disabling,
             "Policies": policies,
             "MemberOf": groups,
         }
@@ -179,6 +181,8 @@ class IdentityImport:
         self._carried_over.add(entry)
         self._report.carried_identities.append(entry)
         self._counts(entry).count(is_new=result["IsNew"])
+        if result.get("HasLockout"):
+            self._with_lockout.add(entry)
         if result.get("IsNewlyDisabled"):
             verb = "would be" if self._job.options.dry_run else "was"
             self._report.notes.append(f"The {entry[0]} {entry[1]!r} {verb} disabled, as in MinIO.")
