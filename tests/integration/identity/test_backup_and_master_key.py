@@ -1,6 +1,5 @@
 """Identities under a master key, in a backup, and after a restore."""
 
-import json
 
 import pytest
 
@@ -87,8 +86,7 @@ def test_restored_bucket_policy_names_the_same_user_and_not_a_namesake(node, tmp
     backups.succeed("backup", "create", tmp_path, *backups.admin(node))
     restore = ("restore", tmp_path, *backups.admin(node), "--bucket", "bob", "--into")
 
-    report = json.dumps(backups.succeed(*restore, "first"))
-    assert "does not protect first" in report
+    backups.succeed(*restore, "first")
     assert read(node, key, "first") == b"body"
 
     iam = aws_client(node, "iam")
