@@ -27,7 +27,8 @@ def test_objects_and_the_default_get_sse_s3_and_the_restore_reports_it(tmp_path)
         target.start()
         for node in target.nodes:
             into = f"through-{node.name}"
-            report = sos_json("restore", backup, "--bucket=data", f"--into={into}", *admin_of(node))
+            words = ("--bucket=data", f"--into={into}", "--allow-denied-readers")
+            report = sos_json("restore", backup, *words, *admin_of(node))
 
             found = {row["aspect"]: row["message"] for row in report["protection_differences"]}
             assert found.keys() == {"encryption", "object_encryption"}

@@ -77,7 +77,9 @@ def test_identities_history_and_fragments_survive_a_rolling_upgrade(tmp_path, ol
         with under_load(clients, acknowledged):
             first.kill()  # This build must recover the journal of 0.6.0.
             start_upgraded(cluster, first)
-        mixed = [History("mixed-past", first), Identities("mixed", first, new_issuer())]
+        # An issuer that matches no names needs a later feature level.
+        identities = Identities("mixed", first, new_issuer(), MatchPolicyNames="true")
+        mixed = [History("mixed-past", first), identities]
         wait_encoded(cluster, "2+1")
 
         # Of two nodes, at least one has a data fragment, so each blob is read with its parity.

@@ -76,7 +76,8 @@ def released(tmp_path_factory):
             [sys.executable, "-m", "sos", *create], cwd=program, env=variables, check=True
         )
         # A node without the calls still gets a bucket, and says why it cannot get blobs.
-        sos_json("restore", backup, "--bucket", "data", "--into", "data", *admin_of(node))
+        words = ("--bucket", "data", "--into", "data", "--allow-denied-readers")
+        sos_json("restore", backup, *words, *admin_of(node))
         assert "upgraded node" in sos("restore", backup, "--missing", *admin_of(node)).stderr
         return SimpleNamespace(backup=backup, versions=versions(s3, "data"))
 

@@ -21,9 +21,13 @@ USER_OBJECTS = {"inline", "group", "bucket-policy"}
 class Identities:
     """A bucket, a user, a group, a managed policy and two roles, which are all called ``name``."""
 
-    def __init__(self, name, node, issuer):
+    def __init__(self, name, node, issuer, **issuer_options):
         self._name, self._issuer = name, issuer
         s3, iam = aws_client(node, "s3"), aws_client(node, "iam")
+        iam.meta.events.register(  # boto3 does not know the options that SOS adds.
+            "before-call.iam.CreateOpenIDConnectProvider",
+            lambda params, **_: params["body"].update(issuer_options),
+        )
         s3.create_bucket(Bucket=name)
         for key in OBJECTS:
             s3.put_object(Bucket=name, Key=key, Body=key.encode())
