@@ -33,7 +33,7 @@ from sos.cli.transfer.import_report import print_json, print_text
 from sos.config.drive_paths import expand_paths
 from sos.net.address import Address
 from sos.tools.movers.importer.local_store import open_directories, open_folder
-from sos.tools.movers.importer.options import IDENTITIES, REPLACEABLE, Options
+from sos.tools.movers.importer.options import REPLACEABLE, Options
 from sos.tools.movers.importer.report import Report
 from sos.tools.movers.importer.run import run_import
 from sos.tools.movers.importer.s3_store import open_endpoint
@@ -100,7 +100,7 @@ _COMPARISON_INTERRUPTED: Final = "the comparison was interrupted"
     type=click.Choice(REPLACEABLE),
     help="Replace this setting in SOS with the source's. Repeat the flag for several. If clients"
     " wrote to the bucket, the setting only becomes stricter. `identities` deactivates the keys"
-    " whose rights differ in MinIO.",
+    " that may allow more than in MinIO.",
 )
 @click.option(
     "--allow-more-open",
@@ -289,8 +289,6 @@ def _refuse_conflicting_flags(
         raise click.UsageError("--dry-run makes no comparison: use --verify --strict")
     if options.verify and options.replace:
         raise click.UsageError("--verify only compares: leave out --replace")
-    if IDENTITIES in options.replace and not options.identities:
-        raise click.UsageError("--replace identities needs --identities")
     if into is not None and set(options.replace) - {"lifecycle"}:
         raise click.UsageError("--into keeps the bucket's settings: --replace takes only lifecycle")
     if options.verify and options.allow_namesakes:

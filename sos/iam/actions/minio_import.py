@@ -19,6 +19,8 @@ from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
 from sos.s3.access.group_lockout import has_lockout, is_locked_out, without_lockout
+from sos.s3.access.policy.containment import allows_no_more, rows_of
+from sos.s3.access.policy.references import Row
 from sos.s3.access.policy.text import in_minio_dialect, is_same_policy
 from sos.shared.iam_shapes import Name, PolicyName, Shape, Text
 
@@ -30,6 +32,10 @@ class Imported(Shape, frozen=True):
 
 class ImportedGroup(Imported, frozen=True):
     has_lockout: bool = False  # Release 0.9.0 never sets this.
+
+
+class Compared(Shape, frozen=True):
+    may_allow_more: bool
 
 
 @action("ImportMinioPolicy", On.OPERATOR_ONLY)
@@ -173,6 +179,57 @@ def import_service_account(
         enabled=enabled,
     )
     return Imported(is_new=True)
+
+
+@action("CompareMinioKey", On.OPERATOR_ONLY, USER)
+def compare_key(
+    scope: Scope,
+    *,
+    access_key_id: keys.KeyId,
+    secret_access_key: keys.Secret,
+    enabled: bool,
+    name: Name = "",
+    user_policies: tuple[str, ...] = (),
+    policy_document: str = "",
+    expiration: keys.Time | None = None,
+) -> Compared:
+    """Report whether a key may allow more than it does in MinIO.
+
+    The arguments describe the key in MinIO, with the documents of its user and its groups.
+    """
+    key = scope.draft.access_key(access_key_id)
+    if key is None or key.account != scope.account or key.root or not key.is_usable:
+        return Compared(may_allow_more=False)
+    user = scope.draft.identity(key.user)
+    if user and (not user.enabled or is_locked_out(scope.draft, user)):
+        return Compared(may_allow_more=False)
+    with policy_errors():
+        user_limit = rows_of(map(in_minio_dialect, user_policies))
+    key_limit = minio.key_policy(policy_document)
+    expires = minio.expiry(expiration)
+    is_within = (
+        enabled
+        and _secret(scope, key) == secret_access_key
+        and (user.name if user else "") == name
+        and (not expires or 0 < key.expires_ms <= int(expires.timestamp() * 1000))
+        and (not user or allows_no_more(_statements_for(scope, user), user_limit))
+        and (not key_limit or _is_limited_to(key, key_limit))
+    )
+    return Compared(may_allow_more=not is_within)
+
+
+def _statements_for(scope: Scope, user: IdentityRecord) -> list[Row]:
+    """Return the statements that apply to a user. A disabled group keeps only its Denies."""
+    rows: list[Row] = []
+    for holder in (user, *scope.groups_of(user)):
+        documents = [policy.document for policy in scope.policies_of(holder)]
+        documents += (document for _, document in holder.inline_policies)
+        rows += (row for row in rows_of(documents) if holder.enabled or row["Effect"] == "Deny")
+    return rows
+
+
+def _is_limited_to(key: AccessKeyRecord, document: str) -> bool:
+    return bool(key.policy) and allows_no_more(rows_of([key.policy]), rows_of([document]))
 
 
 def _new_lockouts(scope: Scope, user: IdentityRecord, member_of: tuple[str, ...]) -> list[str]:

@@ -1,9 +1,7 @@
 """`sos import --identities` from a real MinIO that the real mc has set up."""
 
 import asyncio
-import io
 import json
-import zipfile
 from functools import partial
 
 import pytest
@@ -19,7 +17,7 @@ from tests.support.cluster.operator import s3_client
 from tests.support.cluster.restores import admin_of, sos, sos_json
 from tests.support.s3.imports import import_report, run_import
 from tests.support.s3.minio import Store, outcome, run_script
-from tests.support.s3.source_proxy import Answer, source_proxy, with_body
+from tests.support.s3.source_proxy import Answer, source_proxy, with_export, zipped
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -87,26 +85,10 @@ def rerun(node, minio, reports):
     """Import again, from an export that ``edit`` has changed."""
 
     def rerun(edit, *words):
-        def through(request):
-            if not request.key.endswith("export-iam"):
-                return None
-            answer = request.forward()
-            paths = zipfile.Path(io.BytesIO(answer.body), "iam-assets/").iterdir()
-            files = {path.stem: json.loads(path.read_bytes()) for path in paths}
-            edit(files)
-            return with_body(answer, zipped(files))
-
-        with source_proxy(minio, through) as url:
+        with source_proxy(minio, with_export(edit)) as url:
             return import_report(node, url, minio.variables, "shop", "--identities", *words)
 
     return rerun
-
-
-def zipped(files):
-    with zipfile.ZipFile(data := io.BytesIO(), "w") as archive:
-        for name, content in files.items():
-            archive.writestr(f"iam-assets/{name}.json", json.dumps(content))
-    return data.getvalue()
 
 
 def left_out(report):

@@ -1,9 +1,12 @@
 """An HTTP proxy in front of an import's source. A test's function can replace any reply."""
 
 import http.client
+import io
+import json
 import re
 import threading
 import time
+import zipfile
 from collections import namedtuple
 from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -118,3 +121,25 @@ def source_proxy(store, intercept):
             server.shutdown()
             thread.join()
     assert hits, "the proxy never replaced a reply"
+
+
+def zipped(files):
+    with zipfile.ZipFile(data := io.BytesIO(), "w") as archive:
+        for name, content in files.items():
+            archive.writestr(f"iam-assets/{name}.json", json.dumps(content))
+    return data.getvalue()
+
+
+def with_export(edit):
+    """Return a handler that lets ``edit`` change the files of MinIO's IAM export."""
+
+    def through(request):
+        if not request.key.endswith("export-iam"):
+            return None
+        answer = request.forward()
+        paths = zipfile.Path(io.BytesIO(answer.body), "iam-assets/").iterdir()
+        files = {path.stem: json.loads(path.read_bytes()) for path in paths}
+        edit(files)
+        return with_body(answer, zipped(files))
+
+    return through

@@ -16,7 +16,7 @@ from sos.s3.routing.registry import DECLARATIONS
 RELEASED = Path(__file__).parents[1] / "golden" / "released_actions.json"
 BY_HANDLER = "(the handler decides)"
 # What released actions have gained since. Each entry needs a line in the upgrade notes.
-GAINED = {}
+GAINED = {"sos:adminidentities": ["IAM CompareMinioKey"]}
 
 
 def s3_operations():

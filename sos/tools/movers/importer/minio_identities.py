@@ -8,7 +8,6 @@ its ``Deny`` statements, even if the run is interrupted.
 from __future__ import annotations
 
 import json
-import os
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from typing import Final
@@ -16,20 +15,20 @@ from typing import Final
 from sos.admin.client import AdminRefused
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBucket, NewQuota
-from sos.admin.operations.identities import RUN_ACTIONS, Actions, NamedAction
-from sos.admin.signing import RANDOM_BYTES, seal_secret
 from sos.base.errors import SosError
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.text import in_minio_dialect
+from sos.shared.differences import Consequence
 from sos.tools.movers.importer.bucket import Job
+from sos.tools.movers.importer.minio_keys import AccountKeys, Key, report_difference
 from sos.tools.movers.importer.minio_source import (
+    ENABLED,
     EXTERNAL_CLAIMS,
     Attachment,
     Export,
     ServiceAccount,
 )
-from sos.tools.movers.importer.options import IDENTITIES
 from sos.tools.movers.importer.report import (
     SETTING_REMEDY,
     BucketReport,
@@ -37,14 +36,10 @@ from sos.tools.movers.importer.report import (
     Kind,
     Problem,
     Report,
-    Sample,
 )
 
 _Entry = tuple[str, str]  # A noun, such as "user", and a name.
 
-_ENABLED: Final = ("enabled", "on")
-# `mc admin cluster iam import` stores this for a service account that has its user's rights.
-_BLANK_POLICY: Final = {"Version": "", "Statement": None}
 _REPLACE: Final = "change or remove it in MinIO, or create a replacement once SOS serves"
 
 
@@ -58,17 +53,25 @@ class IdentityImport:
         self._export = export
         self._report = report
         self._source_key = source_key
-        self._root_secret = root_secret
+        self._keys = AccountKeys(job, job.owner, report, root_secret)
         self._carried_over: set[_Entry] = set()
-        self._left_out: set[_Entry] = set()
+        self._left_out: dict[_Entry, str] = {}  # The reasons.
+        self._causes: dict[_Entry, _Entry] = {}  # The entry whose absence has left out another.
+        self._corrected: set[_Entry] = set()  # The deactivated keys, and their causes.
         self._with_lockout: set[_Entry] = set()  # The groups that lock their members out in SOS.
         self._created_keys: list[_Entry] = []
-        # The active keys in SOS whose entry in MinIO was not carried over, as after a new Deny.
-        self.outdated_keys = Sample()
+        self.wider_keys: list[Key] = []  # They still may allow more in SOS than in MinIO.
         self._is_repeated = False  # SOS already had an entry.
 
     async def run(self) -> None:
         """Raises: SosError if the cluster stops answering."""
+        try:
+            await self._import_entries()
+            await self._review_keys()
+        finally:
+            self._report_left_out()
+
+    async def _import_entries(self) -> None:
         export = self._export
         total = len(export.policies) + len(export.groups) + len(export.users) + len(export.svcaccts)
         self._job.meter.begin("importing identities", total_count=total, unit="entries")
@@ -93,18 +96,17 @@ class IdentityImport:
         self._report_external("user", export.user_mappings, export.users)
         self._report_external("user", export.stsuser_mappings, ())
         self._report_external("group", export.group_mappings, export.groups)
-        await self._review_keys()
 
     async def _import_group(self, name: str) -> None:
         policies = self._export.group_mappings.get(name, Attachment()).names
-        is_enabled = self._export.groups[name].status in _ENABLED
+        is_enabled = self._export.groups[name].status in ENABLED
         arguments = {"GroupName": name, "Enabled": is_enabled, "Policies": policies}
         await self._import(("group", name), arguments, [("policy", policy) for policy in policies])
 
     async def _import_user(self, name: str, groups: list[str]) -> None:
         user = self._export.users[name]
         policies = self._export.user_mappings.get(name, Attachment()).names
-        disabled = [group for group in groups if self._export.groups[group].status not in _ENABLED]
+        disabled = [group for group in groups if self._export.groups[group].status not in ENABLED]
         # A node of release 0.9.0 gives a disabled group no lockout, so its members arrive disabled.
         needs_disabling = any(("group", group) not in self._with_lockout for group in disabled)
         if disabled:
@@ -113,7 +115,7 @@ class IdentityImport:
             )
         arguments = {
             "UserName": name,
-            "Enabled": user.status in _ENABLED and not needs_disabling,
+            "Enabled": user.status in ENABLED and not needs_disabling,
             "Policies": policies,
             "MemberOf": groups,
         }
@@ -142,15 +144,13 @@ class IdentityImport:
             )
             self._leave_out(entry, reason)
             return
-        policy = account.session_policy or {}
-        inherits = account.claims.get("sa-policy") == "inherited-policy" or policy == _BLANK_POLICY
-        if not inherits and not policy.get("Statement"):
+        if account.lacks_policy:
             self._leave_out(entry, f"its own policy is empty or unknown: {_REPLACE}")
             return
         arguments = {
             "AccessKeyId": name,
-            "Enabled": account.status in _ENABLED,
-            "PolicyDocument": json.dumps(policy),
+            "Enabled": account.status in ENABLED,
+            "PolicyDocument": json.dumps(account.session_policy or {}),
             "Expiration": account.expiration,
             "DisplayName": account.name,
             "Description": account.description,
@@ -167,6 +167,7 @@ class IdentityImport:
             return
         for noun, name in needs:
             if (noun, name) not in self._carried_over:
+                self._causes[entry] = (noun, name)
                 is_named = (noun, name) in self._left_out
                 remedy = "see the remedy for that" if is_named else "create that in MinIO again"
                 self._leave_out(entry, f"its {noun} {name!r} is not carried over: {remedy}")
@@ -174,7 +175,7 @@ class IdentityImport:
         action = "ImportMinio" + entry[0].title().replace(" ", "")
         arguments = {**arguments, "DryRun": self._job.options.dry_run}
         try:
-            result = await self._call(action, arguments, secret)
+            result = await self._keys.call(action, arguments, secret)
         except AdminRefused as error:
             self._leave_out(entry, f"{error.cause.removesuffix('.')}; {_REPLACE}")
             return
@@ -196,14 +197,6 @@ class IdentityImport:
                     f"The {entry[0]} {entry[1]!r} is kept as it is. {mistake}"
                 )
 
-    async def _call(self, action: str, arguments: JsonObject, secret: str = "") -> JsonObject:
-        step = NamedAction(action, arguments)
-        if secret:
-            sealed = seal_secret(self._root_secret, secret, salt=os.urandom(RANDOM_BYTES))
-            step = NamedAction(action, arguments, sealed_arguments={"SecretAccessKey": sealed})
-        body = Actions(account=self._job.owner or "root", actions=(step,))
-        return (await self._job.admin(RUN_ACTIONS, body)).results[0]
-
     def _report_external(
         self, noun: str, attachments: dict[str, Attachment], known: Collection[str]
     ) -> None:
@@ -223,47 +216,35 @@ class IdentityImport:
 
     async def _review_keys(self) -> None:
         """Find the keys in SOS that MinIO may have deleted or restricted since an earlier run."""
-        users = await self._rows("ListUsers", "Users", {})
-        others = Sample()
-        for user in ({}, *users):
-            owner = {"UserName": user["UserName"]} if user else {}
-            for row in await self._rows("ListAccessKeys", "AccessKeyMetadata", owner):
-                key = row["AccessKeyId"]
-                is_usable = row["Status"] == "Active" and user.get("Enabled") is not False
-                if key not in self._export.users and key not in self._export.svcaccts:
-                    others.add(key)
-                elif is_usable and self._left_out & {("user", key), ("service account", key)}:
-                    await self._handle_outdated(key, owner)
-        if others.count:
-            self._report.notes.append(
-                f"SOS keeps {others.describe('access key')} that MinIO does not have."
-            )
-
-    async def _handle_outdated(self, key: str, owner: JsonObject) -> None:
-        options = self._job.options
-        if IDENTITIES not in options.replace:
-            self.outdated_keys.add(key)
+        keys = await self._keys.read()
+        self._keys.note_others(keys, self._export)
+        differing = (key for key in keys if self._entry_of(key) in self._left_out)
+        wider = await self._keys.find_wider(differing, self._export)
+        if not await self._keys.correct(wider):
+            self.wider_keys = wider
             return
-        if not options.dry_run:
-            await self._call("UpdateAccessKey", {**owner, "AccessKeyId": key, "Status": "Inactive"})
-        verb = "would be" if options.dry_run else "was"
-        self._report.notes.append(
-            f"The key {key!r} {verb} deactivated: its rights differ in MinIO."
-        )
+        for key in wider:
+            entry: _Entry | None = self._entry_of(key)
+            while entry is not None:
+                self._corrected.add(entry)
+                entry = self._causes.get(entry)
 
-    async def _rows(self, action: str, field: str, arguments: JsonObject) -> list[JsonObject]:
-        pages = [await self._call(action, arguments)]
-        while marker := pages[-1].get("Marker"):
-            pages.append(await self._call(action, {**arguments, "Marker": marker}))
-        return [row for page in pages for row in page[field]]
+    def _entry_of(self, key: Key) -> _Entry:
+        return "user" if key.name in self._export.users else "service account", key.name
 
     def _leave_out(self, entry: _Entry, reason: str) -> None:
-        if entry in self._left_out:
-            return
-        self._left_out.add(entry)
-        noun, name = entry
-        self._counts(entry).left_out += 1
-        self._report.add(Problem(Kind.IDENTITY, "", None, None, f"{noun} {name!r}: {reason}"))
+        if entry not in self._left_out:
+            self._left_out[entry] = reason
+            self._counts(entry).left_out += 1
+
+    def _report_left_out(self) -> None:
+        """An entry is no failure if the run has deactivated its keys, as the operator asked."""
+        for (noun, name), reason in self._left_out.items():
+            message = f"{noun} {name!r}: {reason}"
+            if (noun, name) in self._corrected:
+                report_difference(self._report, Consequence.OTHER, message)
+            else:
+                self._report.add(Problem(Kind.IDENTITY, "", None, None, message))
 
     def _counts(self, entry: _Entry) -> IdentityCounts:
         return self._report.identities[entry[0].replace(" ", "_")]

@@ -27,7 +27,10 @@ _REMEDY: Final = (
     "MinIO applies a bucket policy only to anonymous callers. For the same effect, import"
     " again with --minio-policies --replace policy."
 )
-_PUBLIC: Final = "every user may also do what its policy allows anonymous callers, unlike in MinIO"
+_PUBLIC: Final = (
+    "unlike in MinIO, an Allow for everyone without conditions also applies to signed requests."
+    " Users gain only what anyone may do without a key"
+)
 _WITHHELD: Final = (
     "as in MinIO, the Allows of its policy apply only to anonymous callers. To extend them to users"
 )

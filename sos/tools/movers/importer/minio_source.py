@@ -18,7 +18,10 @@ from sos.shared.signer import Query
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_replies import S3Refused
 
+ENABLED: Final = ("enabled", "on")
 EXTERNAL_CLAIMS: Final = frozenset({"ldapUser", "sub", "iss", "roleArn", "policy"})
+# `mc admin cluster iam import` stores this for a service account that has its user's rights.
+_BLANK_POLICY: Final = {"Version": "", "Statement": None}
 _EXPORT_BYTES_MAX: Final = 64 * MIB
 # The releases that are known to accept local keys under LDAP: those up to February 2024.
 _ACCEPTS_LOCAL_KEYS: Final = re.compile(r"20(1\d|2[0-3]|24-0[12])-")
@@ -45,6 +48,13 @@ class ServiceAccount(Struct, frozen=True, rename="camel"):
     name: str = ""
     description: str = ""
 
+    @property
+    def lacks_policy(self) -> bool:
+        """Whether it has a policy of its own, and that policy is empty or unknown."""
+        policy = self.session_policy or {}
+        is_inherited = (self.claims or {}).get("sa-policy") == "inherited-policy"
+        return not (is_inherited or policy == _BLANK_POLICY or policy.get("Statement"))
+
 
 class Attachment(Struct, frozen=True):
     policy: str = ""
@@ -67,6 +77,9 @@ class Export(Struct, frozen=True, forbid_unknown_fields=True):
     # SOS adds these: why an entry, given as noun and name, must not be imported.
     withheld: dict[tuple[str, str], str] = {}
     notes: list[str] = []
+
+    def has_key(self, name: str) -> bool:
+        return name in self.users or name in self.svcaccts
 
 
 class Quota(Struct, frozen=True):

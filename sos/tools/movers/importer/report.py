@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import tempfile
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -104,9 +104,11 @@ class IdentityCounts:
 class Sample:
     """Counts the cases that one note is about, and keeps the first keys as examples."""
 
-    def __init__(self) -> None:
+    def __init__(self, keys: Iterable[str] = ()) -> None:
         self.count = 0
         self._keys: list[str] = []
+        for key in keys:
+            self.add(key)
 
     def add(self, key: str) -> None:
         self.count += 1

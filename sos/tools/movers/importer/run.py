@@ -17,12 +17,15 @@ from sos.base.errors import SosError, StartRefused
 from sos.base.features import LEVEL_TEAMS
 from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
 from sos.net.address import Address
+from sos.shared.differences import Consequence
 from sos.tools.movers.importer.bucket import BucketImport, Job
 from sos.tools.movers.importer.copier import SourceDown
 from sos.tools.movers.importer.folder_tree import FolderTree
 from sos.tools.movers.importer.listing import SourceBuckets
 from sos.tools.movers.importer.local_store import LocalStore
 from sos.tools.movers.importer.minio_identities import IdentityImport, import_quota
+from sos.tools.movers.importer.minio_keys import AccountKeys, Key, report_difference
+from sos.tools.movers.importer.minio_source import Export
 from sos.tools.movers.importer.options import Options
 from sos.tools.movers.importer.report import BucketReport, Kind, Problem, Report, Sample
 from sos.tools.movers.importer.source import SourceStore
@@ -90,15 +93,16 @@ async def run_import(
             await _refuse_converted(job, found)
         if options.delete and not options.allow_empty:
             await _refuse_emptied_folders(job, found, report)
+        wider: list[Key] = []
         if options.identities:
-            outdated = await _import_identities(job, found, report, root_secret)
-            if outdated.count and not options.allow_more_open:
-                report.add(
-                    Problem(Kind.BUCKET, "", None, None, _outdated_refusal(options, outdated))
-                )
-                return
-            if not report.problem_count:  # Each of MinIO's users is here, with the same secret.
-                job = replace(job, options=replace(options, allow_namesakes=True))
+            wider = await _import_identities(job, found, report, root_secret)
+        elif options.command:  # A conversion imports the identities in a step of its own.
+            wider = await _compare_keys(job, found, report, root_secret)
+        if wider and not _accepts_wider_keys(options, wider, report):
+            return
+        is_complete = not (report.problem_count or report.differences)
+        if options.identities and is_complete:  # Each of MinIO's users is here, with its secret.
+            job = replace(job, options=replace(options, allow_namesakes=True))
         await _import_buckets(job, found, report)
         _conclude(job, report)
 
@@ -115,8 +119,8 @@ def _conclude(job: Job, report: Report) -> None:
 
 async def _import_identities(
     job: Job, found: SourceBuckets, report: Report, root_secret: str
-) -> Sample:
-    """Return the keys that work in SOS, although MinIO's entries for them were not carried over."""
+) -> list[Key]:
+    """Return the keys that may allow more in SOS than in MinIO."""
     export, source_key = await job.source.identities()
     if job.options.account is None:
         await _refuse_other_buckets(job, found)
@@ -127,17 +131,68 @@ async def _import_identities(
         report.is_unfinished = True
         message = f"the import of identities did not finish: {error}"
         report.add(Problem(Kind.IDENTITY, "", None, None, message))
-    return identities.outdated_keys
+    return identities.wider_keys
 
 
-def _outdated_refusal(options: Options, keys: Sample) -> str:
+async def _compare_keys(
+    job: Job, found: SourceBuckets, report: Report, root_secret: str
+) -> list[Key]:
+    """Like ``_import_identities``, for the buckets' accounts and without importing anything."""
+    names = list(filter(is_bucket_name, job.options.buckets or sorted(found.created_ms)))
+    if not names or job.options.has_into:
+        return []
+    buckets = [(await job.ingest.find_bucket(name)).bucket for name in names]
+    export = None
+    wider = []
+    for owner in sorted({job.owner if bucket is None else bucket.owner for bucket in buckets}):
+        account = AccountKeys(job, owner, report, root_secret)
+        keys = await account.read()
+        if not any(key.is_usable for key in keys):
+            continue
+        try:
+            export = export or await _export_if_minio(job, names[0])
+        except SosError as error:
+            # A user from MinIO has a key with its own name.
+            if any(key.is_usable and key.name == key.user for key in keys):
+                message = f"The keys that came from MinIO were not compared: {error}"
+                report_difference(report, Consequence.OTHER, message)
+            continue
+        if export is None:
+            break
+        if any(export.has_key(key.name) for key in keys):
+            account.note_others(keys, export)
+        found_keys = await account.find_wider(keys, export)
+        if not await account.correct(found_keys):
+            wider += found_keys
+    return wider
+
+
+async def _export_if_minio(job: Job, bucket: str) -> Export | None:
+    """Another store gets no request of MinIO's admin API, whose path names a bucket there."""
+    with closing(Report()) as discarded:
+        settings, _ = await job.source.configuration(bucket, BucketReport(discarded, bucket))
+    return (await job.source.identities())[0] if settings.is_minio else None
+
+
+def _accepts_wider_keys(options: Options, keys: list[Key], report: Report) -> bool:
+    """Report the keys, and return whether the run continues."""
+    sample = Sample(key.name for key in keys)
+    cause = f"{sample.describe('access key')} may allow more in SOS than in MinIO"
     buckets = "".join(f" --bucket {name}" for name in options.buckets)
-    return (
-        f"no object {'would be' if options.dry_run else 'was'} copied, because"
-        f" {keys.describe('access key')} may allow more in SOS than in MinIO. --allow-more-open"
-        " accepts that, and --replace identities deactivates such keys. To correct it:"
-        f" {options.command}{buckets} --identities --replace identities"
+    flag = " --identities" if options.identities else ""
+    remedy = (
+        "--replace identities deactivates such keys. To correct it:"
+        f" {options.command}{buckets}{flag} --replace identities"
     )
+    if options.verify or options.allow_more_open:
+        report_difference(report, Consequence.MORE_OPEN, f"{cause}. {remedy}")
+        return True
+    message = (
+        f"no object {'would be' if options.dry_run else 'was'} copied, because {cause}."
+        f" --allow-more-open accepts that, and {remedy}"
+    )
+    report.add(Problem(Kind.BUCKET, "", None, None, message))
+    return False
 
 
 async def _refuse_other_buckets(job: Job, found: SourceBuckets) -> None:
