@@ -12,6 +12,7 @@ from tests.support.browser import visit
 from tests.support.cluster.losses import lose_objects
 from tests.support.console.objects_page import click, confirm, contents, names, open_object, put
 from tests.support.console_client import ConsoleClient
+from tests.support.samples.policies import S3, deny, document
 
 MARKUP = "desk/<img src=x> +&.txt"
 BEFORE = {key: key for key in (MARKUP, "desk/plan.txt", "top.txt")}
@@ -112,6 +113,24 @@ def test_a_refused_rollback_says_why(page, s3, admin, spoiled):
 
 
 @pytest.mark.long
+def test_fork_that_escapes_a_deny_needs_a_confirmation(page, s3, spoiled):
+    network = {"IpAddress": {"aws:SourceIp": "192.0.2.0/24"}}
+    denial = deny("s3:GetObject", f"{S3}{spoiled}/*", Principal="*", Condition=network)
+    s3.put_bucket_policy(Bucket=spoiled, Policy=document(denial).decode())
+    visit(page, f"/buckets/{spoiled}/snapshots")
+    click(page, "Fork bucket")
+    accept = page.get_by_label("--allow-denied-readers")
+    expect(accept).to_be_hidden()
+    page.get_by_label("New bucket").fill(f"{spoiled}-fork")
+
+    confirm(page, "Fork")
+
+    expect(page.get_by_role("alert")).to_contain_text("No fork was made")
+    accept.check()
+    confirm(page, "Fork")
+    shows(page, "is ready")
+
+
 def test_snapshots_are_created_compared_forked_and_deleted(page, s3, spoiled):
     visit(page, f"/buckets/{spoiled}/snapshots")
     click(page, "Create snapshot")

@@ -135,10 +135,13 @@ def test_copy_between_any_two_modes_returns_the_same_bytes(cluster, size):
         headers = source_headers("source", source)
 
         ok(node, "PUT", "copy", *headers, *write_headers(target))
-        upload(node, "part", target, {1: headers})
+        keys = ["copy", "source"]
+        if (source, target) != ("sse-s3", "plain"):  # An upload in clear refuses such a part.
+            upload(node, "part", target, {1: headers})
+            keys.append("part")
         ok(node, "PUT", "source", *headers, *write_headers(target), replaces)
 
-        for key in "copy", "part", "source":
+        for key in keys:
             assert get(node, key, target) == body, (source, target, key)
 
 

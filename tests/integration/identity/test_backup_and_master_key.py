@@ -1,6 +1,5 @@
 """Identities under a master key, in a backup, and after a restore."""
 
-
 import pytest
 
 from sos.catalog.rules.identity_reader import IdentityReader

@@ -10,7 +10,7 @@ from tests.support.s3.minio import outcome, request
 pytestmark = pytest.mark.timeout(600)
 
 ACLS = ("public-read", "public-read-write", "authenticated-read")
-CLOSED = dict.fromkeys(("anonymous", "stranger"), frozenset())
+CLOSED = dict.fromkeys(("anonymous", "outsider"), frozenset())
 
 
 def upload_with_acls(store, bucket):
@@ -25,7 +25,7 @@ def upload_with_acls(store, bucket):
 
 def readable(store, bucket):
     """Return the keys that callers without a grant can read. "" stands for the listing."""
-    stranger = replace(store, access_key="stranger", secret_key="stranger-secret").client()
+    outsider = replace(store, access_key="outsider", secret_key="outsider-secret").client()
     keys = (*ACLS, "parts")
     return {
         "anonymous": {
@@ -33,8 +33,8 @@ def readable(store, bucket):
             for key in ("", *keys)
             if request(store.port, "GET", f"/{bucket}/{key}").status == 200
         },
-        "stranger": {
-            key for key in keys if outcome(stranger.get_object, Bucket=bucket, Key=key) == "ok"
+        "outsider": {
+            key for key in keys if outcome(outsider.get_object, Bucket=bucket, Key=key) == "ok"
         },
     }
 
@@ -42,7 +42,7 @@ def readable(store, bucket):
 def test_public_acls_open_nothing_in_converted_and_new_buckets(tmp_path):
     def fill(store):
         script = """
-            mc admin user add store stranger stranger-secret
+            mc admin user add store outsider outsider-secret
             mc mb store/converted store/with-policy
             mc anonymous set download store/with-policy/site/
         """

@@ -321,7 +321,12 @@ def test_fork_names_a_lost_deny_and_shows_its_holder_only_to_an_administrator(pa
     past.allow("s3:*", READ)
     limited = ids.client(ids.key(buckets=(past.name, f"{past.name}-0")))
     for number, client in enumerate((limited, ids.user(EVERYTHING), past.owner, past.guest)):
-        task = past.json(f"POST /BUCKET?sos-fork&target=BUCKET-{number}", client=client)
+        fork = f"POST /BUCKET?sos-fork&target=BUCKET-{number}"
+        if client is not past.guest:  # The holder cannot read a fork of another account.
+            refusal = past.ask(fork, client)
+            assert refusal.code == "DeniedReaders"
+            assert (f"user {holder.name}".encode() in refusal.body) == (client is past.owner)
+        task = past.json(f"{fork}&allow-denied-readers=true", client=client)
         assert differences(task) >= {("identities", "more_open"), ("policy", "stricter")}
         assert (f"user {holder.name}" in json.dumps(task)) == (client is past.owner)
     assert differences(past.json(f"GET /BUCKET?sos-task&id={task['id']}")) == set()

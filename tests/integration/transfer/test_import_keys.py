@@ -121,7 +121,7 @@ def test_service_account_is_compared_with_its_own_policy(scene):
 
 
 def test_plain_run_creates_no_user(scene):
-    scene.files["users"]["newcomer"] = scene.files["users"][scene.name]
+    scene.files["users"]["new-user"] = scene.files["users"][scene.name]
     assert scene.run("--strict")["problems"] == []
     assert scene.run("--identities", "--dry-run")["identities"]["user"]["created"] == 1
 

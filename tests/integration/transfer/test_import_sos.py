@@ -100,6 +100,7 @@ def test_settings_that_the_source_has_removed_are_reported(source, node):
     old, bucket = s3_client(source), {"Bucket": "removed"}
     old.create_bucket(**bucket, ObjectOwnership="ObjectWriter")
     old.delete_public_access_block(**bucket)
+    old.put_object(**bucket, Key="k")  # Only a rule that can expire a key stops an import.
     statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
     policy = {"Statement": [statement | {"Resource": "arn:aws:s3:::removed/*"}]}
     old.put_bucket_policy(**bucket, Policy=json.dumps(policy))

@@ -131,7 +131,12 @@ def second_import_from_minio(world, sites):
         if Trait.IDENTITY in bucket.protection.traits:
             assert successful(bucket.guarded([OLD]), target.node.s3_port, name), "no key to refuse"
     yield
-    yield from runs
+    copy = next(runs)
+    # Keys that MinIO has narrowed stop the import of every bucket, until they are deactivated.
+    command = copy("always-private").command
+    assert "--replace identities" in run_command(*command, exit_codes=(1,))
+    run_command(*command, "--replace", "identities")
+    yield copy
 
 
 @kind(Minio, stays_public=True, omits={Trait.CORS: "The origins are a setting of this server."})

@@ -54,7 +54,7 @@ def import_files(changes):
     report = Mock(notes=notes, identities=defaultdict(IdentityCounts))
     report.add = lambda problem: losses.append(problem.message)
     export = read_identities(system(FILES | changes))
-    job = Mock(admin=admin, options=Mock(dry_run=False))
+    job = Mock(admin=admin, options=Mock(dry_run=False, replace=()))
     run = IdentityImport(job, export, report, source_key="root", root_secret="secret")
     asyncio.run(run.run())
     return created, notes, losses

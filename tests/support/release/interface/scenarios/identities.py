@@ -94,7 +94,9 @@ def run(observer):
         _present_token(admin, issuer)
         _actions(admin, "SetDefaultPolicyVersion", arguments | {"VersionId": "v2"})
         _actions(admin, DELETIONS, arguments)
-        _actions(admin, IMPORTS, arguments | {"AccessKeyId": "IMPORTEDACCESSKEY"})
+        # An import revives no deleted user, so it needs new names.
+        imported = {"UserName": "imported", "AccessKeyId": "IMPORTEDACCESSKEY"}
+        _actions(admin, IMPORTS, arguments | imported)
         _changing_commands(admin, observer.file("trust.json", trust))
         _issuer_commands(admin, issuer.url)
         admin.call("POST /keys/rotate-root")
