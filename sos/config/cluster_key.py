@@ -21,16 +21,14 @@ _PEERS_MAX: Final = 256  # Unauthenticated peers choose their own names.
 
 def key_from_file(content: bytes) -> str:
     """The key in a key file, in the spelling that a node presents first. Raises: ValueError."""
-    try:
-        return io.TextIOWrapper(io.BytesIO(content), encoding="utf-8").read(_KEY_CHARS_MAX).strip()
-    except UnicodeDecodeError:
-        return decode_text(content)[:_KEY_CHARS_MAX].strip()
+    decode_text(content)  # Only a check, because this spelling keeps the byte order mark.
+    return io.TextIOWrapper(io.BytesIO(content), encoding="utf-8").read(_KEY_CHARS_MAX).strip()
 
 
 def plain_key(key: str) -> str:
     """The key without what an editor or shell added. All spellings of a key give the same result.
 
-    NUL characters come from a UTF-16 file without a byte order mark, which is also valid UTF-8.
+    A key that release 0.9.0 stored may have the NUL characters of a UTF-16 file.
     """
     plain = trim(key.replace("\0", ""))
     return plain if len(plain) >= CLUSTER_KEY_CHARS_MIN else key

@@ -10,14 +10,13 @@ from typing import Final
 from sos.base.text.text_input import decode_text
 from sos.base.values import value
 from sos.config.environment_file import parse_assignments, unquoted
-from sos.host.filesystem.user_files import open_without_atime
+from sos.host.filesystem.user_files import open_without_atime, read_stream
 
 FILE_NAME: Final = "root-keys"
 # This marker exists until the file is first written, so that a deletion can be recognized.
 PENDING_NAME: Final = "root-keys.pending"
 ACCESS_VARIABLE: Final = "SOS_ROOT_ACCESS_KEY"
 SECRET_VARIABLE: Final = "SOS_ROOT_SECRET_KEY"  # noqa: S105 - the name of a variable
-_FILE_BYTES_MAX: Final = 1024 * 1024
 
 
 @value(kw_only=False)
@@ -40,10 +39,10 @@ def render_file(pair: RootPair) -> bytes:
 
 
 def read_file(directory: str) -> RootPair:
-    """Read ``root-keys``, in any Unicode encoding, with or without quotes and ``export``.
+    """Read ``root-keys``, with or without quotes and ``export``.
 
     A variable that the file does not set is empty. Raises: OSError, ValueError if it is not text.
     """
     with open(os.path.join(directory, FILE_NAME), "rb", opener=open_without_atime) as stream:
-        values = parse_assignments(decode_text(stream.read(_FILE_BYTES_MAX)))
+        values = parse_assignments(decode_text(read_stream(stream)))
     return RootPair(values.get(ACCESS_VARIABLE, ""), values.get(SECRET_VARIABLE, ""))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import ssl
 from contextlib import suppress
 
@@ -38,9 +39,15 @@ def _lenient(context: ssl.SSLContext) -> ssl.SSLContext:
 
 
 def _trusting(ca_path: str) -> ssl.SSLContext:
+    content = b""
+    with suppress(ValueError):  # ``cafile`` also reads a large bundle.
+        content = read_file(ca_path)
+    try:
+        text = clean_pem(content).decode("ascii", "ignore")
+    except ValueError as error:
+        raise OSError(errno.EINVAL, str(error)) from error
     with suppress(ValueError, ssl.SSLError):
-        # An empty ``cadata`` would select the system's certificates.
-        if text := clean_pem(read_file(ca_path)).decode("ascii", "ignore"):
+        if text:  # An empty ``cadata`` would select the system's certificates.
             return ssl.create_default_context(cadata=text)
     # ``cafile`` accepts more kinds of PEM, and otherwise reports the error.
     return ssl.create_default_context(cafile=ca_path)

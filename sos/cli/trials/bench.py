@@ -17,6 +17,7 @@ from rich.console import Console
 from rich.table import Column, Table
 from rich.text import Text
 
+from sos.base.text.text_input import decode_text
 from sos.cli.live_display import LiveLine
 from sos.cli.options import TRIMMED, UserPath
 from sos.cli.quantities import SIZE_LIMIT, Count, Timespan
@@ -243,7 +244,7 @@ def make_store(
 def read_stores(path: Path, tls: ssl.SSLContext) -> list[Store]:
     """Read a file with one TOML table for each store. Raises: UsageError."""
     try:
-        tables = tomllib.loads(read_file(str(path)).decode("utf-8-sig"))
+        tables = tomllib.loads(decode_text(read_file(str(path))))
     except (OSError, ValueError) as error:
         raise click.UsageError(f"--stores {path}: {error}") from error
     if not tables:

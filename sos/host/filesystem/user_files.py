@@ -68,11 +68,13 @@ def read_stream(stream: BinaryIO) -> bytes:
 def clean_pem(content: bytes) -> bytes:
     """PEM as OpenSSL reads it, also if it was indented or joined from several files.
 
-    Content that is not text is returned unchanged: OpenSSL skips anything between the blocks.
+    Raises: ValueError if the content is not text and has no PEM block.
     """
     try:
         text = decode_text(content)
-    except ValueError:
-        return content
+    except ValueError as error:
+        if b"-----BEGIN" not in content:
+            raise ValueError(f"expected PEM, but {error}") from error
+        return content  # OpenSSL skips any bytes between the blocks.
     text = text.replace(BYTE_ORDER_MARK, "").replace("----------BEGIN", "-----\n-----BEGIN")
     return "\n".join(line.strip() for line in text.split("\n")).encode()

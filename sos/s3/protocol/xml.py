@@ -6,7 +6,6 @@ such as ``&#x1;``, which lxml rejects. Listings are also on a hot path.
 
 from __future__ import annotations
 
-import codecs
 import re
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
@@ -16,7 +15,6 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Unavailable
 from sos.base.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX, PARTS_MAX
-from sos.base.text.text_input import decode_text
 from sos.catalog.schema.commands import DeleteEntry
 from sos.catalog.schema.model import Checksum, Versioning, VersionNumber
 from sos.catalog.schema.results import Deleted, Rejection
@@ -41,13 +39,15 @@ type XmlNode = etree._Element  # noqa: SLF001 - the stubs have no public name
 _TAGS_OF_ENTRY_MAX: Final = 24  # per key to delete, or per part; twice what clients send
 _TAGS_MAX: Final = _TAGS_OF_ENTRY_MAX * PARTS_MAX
 _ATTRIBUTE: Final = re.compile(rb"=\s*+[\"']")
-_BYTE_ORDER_MARKS: Final = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-_PROLOG: Final = re.compile(rb"(\s*+)(<\?xml\s[^>]*+>)")
-_DECLARED_ENCODING: Final = re.compile(rb"encoding\s*+=\s*+[\"']([^\"']*+)")
-_SINGLE_BYTE_ENCODINGS: Final = re.compile(
-    rb"(?:us-)?ascii|(?:iso-8859-|latin-?|windows-)[0-9]{1,4}"
+_LATE_DECLARATION: Final = re.compile(rb"((?:\xef\xbb\xbf)?)(\s++)(<\?xml\s[^>]*+>)")
+_DECLARED_ENCODING: Final = re.compile(
+    rb"[^<]*+<\?xml\s++version[\s=\"'.0-9]++encoding[\s=\"']++([^\"']*+)"
 )
-_UNICODE_ENCODINGS: Final = re.compile(rb"utf-?(?:8|16|32)(?:le|be)?")
+# lxml also reads encodings such as UTF-7 and EBCDIC, in which the limits could not see the markup.
+_ENCODINGS: Final = re.compile(
+    rb"(?i)utf-?8|(?P<wide>utf-?(16|32)(le|be)?)|(us-)?ascii|(iso-8859-|latin-?|windows-)\d{1,4}"
+)
+_EBCDIC_START: Final = b"\x4c\x6f\xa7\x94"  # XML 1.0, appendix F.1
 _EXCERPT_CHARS_MAX: Final = 120  # limits a name or value that an error message quotes
 # Limits one field of an error document. An ordinary canonical request fits, even in hexadecimal.
 _QUOTED_CHARS_MAX: Final = 12_000
@@ -77,13 +77,10 @@ def parse_document(
     except OSError as error:
         raise Unavailable(f"the XML parser cannot be loaded: {error.strerror}") from error
 
-    data = _to_utf8(data)
-    if b"<!DOCTYPE" in data:  # checked before parsing, so that no entity is ever expanded
-        raise _malformed_document("a DOCTYPE is not allowed")
-    if not _is_small(data, tags_max):
-        raise _malformed_document(f"the document has more than {tags_max} tags or attributes")
+    if late := _LATE_DECLARATION.match(data):  # Moving the blanks keeps the line numbers.
+        data = late.expand(rb"\1\3\2") + data[late.end() :]
+    _check_markup(data, tags_max)
     parser = etree.XMLParser(
-        encoding="utf-8",  # overrides the XML declaration
         resolve_entities=False,
         no_network=True,
         load_dtd=False,
@@ -103,46 +100,22 @@ def parse_document(
     return top
 
 
-def _to_utf8(data: bytes) -> bytes:
-    """The document in UTF-8, so that its markup can be counted before it is parsed.
+def _check_markup(data: bytes, tags_max: int) -> None:
+    """Refuse a document that would be costly to parse. Raises: MalformedXML.
 
-    The bytes decide which Unicode encoding a document has, because editors and shells convert a
-    file without updating its declaration. Whitespace before the declaration moves behind it, which
-    keeps the line numbers.
-
-    Raises: MalformedXML.
+    In the parsed tree, a tag or an attribute takes about 30 times its size in the text.
     """
-    is_unicode = data.startswith(_BYTE_ORDER_MARKS) or b"\0" in data[:4]
-    if is_unicode:
-        try:
-            data = decode_text(data).encode()
-        except ValueError as error:
-            raise _malformed_document(str(error)) from error
-    prolog = _PROLOG.match(data)
-    if prolog is None:
-        return data
-    blanks, declaration = prolog.groups()
-    if blanks:
-        data = declaration + blanks + data[prolog.end() :]
-    declared = _DECLARED_ENCODING.search(declaration)
-    if is_unicode or declared is None or _UNICODE_ENCODINGS.fullmatch(declared[1].lower()):
-        return data
-    if not _SINGLE_BYTE_ENCODINGS.fullmatch(declared[1].lower()):
+    markup = data.replace(b"\0", b"")  # The markup is then ASCII in every accepted encoding.
+    declared = _DECLARED_ENCODING.match(markup)
+    encoding = _ENCODINGS.fullmatch(declared[1] if declared else b"utf-8")
+    if encoding is None or data.startswith(_EBCDIC_START):
         raise _malformed_document("the declared encoding is not supported; use UTF-8")
-    try:
-        return data.decode(declared[1].decode()).encode()
-    except (LookupError, UnicodeDecodeError) as error:
-        raise _malformed_document("the text is not in its declared encoding; use UTF-8") from error
-
-
-def _is_small(data: bytes, tags_max: int) -> bool:
-    """Whether the document has at most ``tags_max`` tags, and at most as many attributes.
-
-    In the parsed tree, each of them takes about 30 times its size in the text.
-    """
-    if data.count(b"<") > tags_max:
-        return False
-    return next(islice(_ATTRIBUTE.finditer(data), tags_max, None), None) is None
+    if encoding["wide"] and data.startswith(b"<?xml"):  # lxml's message would not name the cause.
+        raise _malformed_document("the text is not in its declared encoding; declare UTF-8")
+    if b"<!DOCTYPE" in markup:
+        raise _malformed_document("a DOCTYPE is not allowed")
+    if markup.count(b"<") > tags_max or any(islice(_ATTRIBUTE.finditer(markup), tags_max, None)):
+        raise _malformed_document(f"the document has more than {tags_max} tags or attributes")
 
 
 def _check_group(node: XmlNode, schema: Element) -> None:

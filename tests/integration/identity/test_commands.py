@@ -99,7 +99,7 @@ def test_imported_key_works_until_it_is_deleted(sos, connect, name):
     assert not can_list(client)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_policy_file_may_come_from_any_editor(sos, name, encoding):
     document = json.loads(policy(allow("s3:GetObject", "arn:aws:s3:::bucket/é/*")))
     text = json.dumps(document, indent=4, ensure_ascii=False)
@@ -117,7 +117,7 @@ def test_policy_file_may_come_from_any_editor(sos, name, encoding):
     [
         ("policy create p absent.json", None, 2, "No such file"),
         ("policy create p -", '{\n"Version",}', 2, "line 2"),
-        ("policy create p -", b'{"\xe9": 1}', 2, "save it as UTF-8"),
+        ("policy create p -", b'{"\xe9": 1}', 2, "save the file as UTF-8"),
         ("policy create p -", "[" * 100_000, 2, "not valid JSON"),
         ("policy create p -", json.dumps("a" * 100_000), 2, "too large"),
         ("policy create p -", policy(allow("s3:GetObject", Colour="red")), 1, "Colour"),

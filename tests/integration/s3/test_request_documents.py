@@ -48,7 +48,7 @@ def test_refused_lifecycle_leaves_the_stored_rules(client):
     assert get(client, "lifecycle") == before
 
 
-def test_utf16_policy_in_minio_spelling_is_enforced(client):
+def test_marked_policy_in_minio_spelling_is_enforced(client):
     statement = {
         "effect": "Deny",
         "principal": "*",
@@ -57,7 +57,7 @@ def test_utf16_policy_in_minio_spelling_is_enforced(client):
     }
     text = json.dumps({"ID": "", "statement": [statement]}, ensure_ascii=False)
 
-    assert put(client, "policy", text.encode("utf-16")).status == 204
+    assert put(client, "policy", text.encode("utf-8-sig")).status == 204
 
     assert json.loads(get(client, "policy").decode())["Statement"][0]["Effect"] == "Deny"
     assert client.request("PUT", "/bucket/privé/k", body=b"x").status == 403

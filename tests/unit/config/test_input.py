@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from sos.base.errors import ConfigProblems
+from sos.base.errors import ConfigProblems, StartRefused
 from sos.cli.commands import sos
 from sos.cli.target.flags import admin_option
 from sos.cli.trials.demo_examples import show_endpoints
@@ -23,12 +23,13 @@ from sos.config.rendering import describe
 from sos.host.cpu.cpu_count import usable_cpus
 from sos.host.storage.volumes import mount_id
 from sos.net.tls import tls_context
+from sos.net.trust import verifying_context
 from sos.status.doctor.diagnosis import diagnose
 from tests.support.s3.tls import make_certificate
 
 KEY = "0123456789abcdef0123"
 SEEDS = "n1=h1:7000,n2=h2:7000"
-ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]
+ENCODINGS = ["utf-8", "utf-8-sig"]
 
 
 @pytest.fixture(autouse=True)
@@ -118,7 +119,7 @@ def test_bad_value_names_the_cause(flag, typed, message):
 
 
 @pytest.mark.parametrize("encoding", ENCODINGS)
-def test_files_are_read_in_any_unicode_encoding(encoding, tmp_path):
+def test_files_are_read_with_or_without_a_byte_order_mark(encoding, tmp_path):
     save("home/sos.toml", '[node]\nmemory_bytes = 1e9\n[log]\nlevel = "error"\n', encoding)
     expected = config(memory_bytes="1GB", log_level="error")
     assert config(file="~/sos.toml") == config({"SOS_CONFIG": "~/sos.toml\r"}) == expected
@@ -132,6 +133,30 @@ def test_files_are_read_in_any_unicode_encoding(encoding, tmp_path):
     )
     assert config(s3_tls_cert=certificate, s3_tls_key=key).s3.tls_key == key
     assert tls_context(certificate, key) is not None
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("flag", ["cluster_key_file", "master_key_file", "admin_token_file"])
+def test_secret_in_utf16_is_refused_instead_of_becoming_another_secret(flag, encoding):
+    with pytest.raises(ConfigProblems, match="save the file as UTF-8"):
+        config(**{flag: save("secret", "ab" * 32 + "\n", encoding)})
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le"])
+def test_certificate_in_utf16_names_the_cause(encoding, tmp_path):
+    certificate, key = make_certificate(tmp_path)
+    saved = save("saved", certificate.read_text(), encoding)
+    with pytest.raises(StartRefused, match="save the file as UTF-8"):
+        tls_context(saved, str(key))
+    with pytest.raises(OSError, match="save the file as UTF-8"):
+        verifying_context(saved)
+
+
+def test_bytes_between_pem_blocks_need_not_be_text(tmp_path):
+    certificate, key = make_certificate(tmp_path)
+    saved = save("saved", f"friendlyName: gr\u00fcn\n{certificate.read_text()}", "latin-1")
+    assert tls_context(saved, str(key)) is not None
+    assert verifying_context(saved).cert_store_stats()["x509"] == 1
 
 
 @pytest.mark.parametrize(

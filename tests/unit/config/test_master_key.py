@@ -38,8 +38,6 @@ def test_key_id_and_wrapped_bytes_are_pinned():
     [
         KEY.encode(),
         f"{KEY.upper()}\r\n".encode("utf-8-sig"),
-        f"{KEY}\r\n".encode("utf-16"),
-        f"{KEY}\n".encode("utf-16-le"),
         f"# production\n\n  '{KEY}'  # since May\n{KEY}\n".encode(),
         f'export SOS_MASTER_KEY="{KEY}"\n'.encode(),
     ],

@@ -55,10 +55,10 @@ def test_file_system_without_a_size_is_refused_with_the_cause(tmp_path, monkeypa
         prepare_directory(str(tmp_path))
 
 
-def test_prove_reads_a_utf16_ca_file_and_refuses_an_empty_one(tmp_path):
+def test_prove_reads_a_marked_ca_file_and_refuses_an_empty_one(tmp_path):
     certificate, _ = make_certificate(tmp_path)
     ca = tmp_path / "ca.pem"
-    ca.write_text(certificate.read_text(), encoding="utf-16")
+    ca.write_text(certificate.read_text(), encoding="utf-8-sig")
     assert client_tls_context(str(ca), insecure=False).cert_store_stats()["x509"] == 1
 
     ca.write_bytes(b"")

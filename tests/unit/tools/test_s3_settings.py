@@ -39,7 +39,7 @@ def settings_in(aws, endpoint="http://store.test", **variables):
     )
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_profile_supplies_what_the_variables_lack(aws, encoding):
     (aws / "config").write_text(CONFIG, encoding)
     keys = "[old store]\r\naws_access_key_id = a \r\naws_secret_access_key = s%#=\t\r\n"

@@ -14,7 +14,6 @@ from typing import Any, Final
 from sos.base.text.text_input import decode_text
 from sos.s3.access.policy.minio import DIALECT_FIELD, MINIO, with_aws_conditions
 from sos.s3.access.policy.parser import (
-    POLICY_BYTES_MAX,
     POLICY_FIELDS,
     PRINCIPAL_FIELDS,
     STATEMENT_FIELDS,
@@ -25,8 +24,6 @@ from sos.s3.access.policy.parser import (
 )
 from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 
-# UTF-32 takes four bytes for an ASCII character, and four for the byte order mark.
-_ENCODED_BYTES_MAX: Final = 4 * POLICY_BYTES_MAX + 4
 _LISTEN: Final = "s3:ListenBucketNotification"
 _LIST: Final = "s3:ListBucket"
 
@@ -39,7 +36,7 @@ def normalize_policy(data: bytes, bucket: str, *, minio_compat: bool) -> bytes:
 
     Raises: PolicyTooLarge, MalformedPolicy.
     """
-    text = _to_utf8(data)
+    text = _without_mark(data)
     document = load_policy_json(text)
     respelled = _with_aws_spelling(document)
     if respelled == document:
@@ -57,12 +54,10 @@ def normalize_policy(data: bytes, bucket: str, *, minio_compat: bool) -> bytes:
 
 def load_minio_policy(data: bytes) -> dict[str, Any]:
     """Decode a bucket policy, with AWS's field names. Raises: PolicyTooLarge, MalformedPolicy."""
-    return _with_aws_spelling(load_policy_json(_to_utf8(data)))
+    return _with_aws_spelling(load_policy_json(_without_mark(data)))
 
 
-def _to_utf8(data: bytes) -> bytes:
-    if len(data) > _ENCODED_BYTES_MAX:
-        raise PolicyTooLarge
+def _without_mark(data: bytes) -> bytes:
     try:
         text = decode_text(data).encode()
     except ValueError as error:

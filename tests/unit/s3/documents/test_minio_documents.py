@@ -124,10 +124,9 @@ def test_mistake_in_a_policy_is_named(text, problem, minio_compat):
     assert HINT not in error.message
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
-def test_policy_is_stored_as_plain_utf8(encoding):
+def test_policy_is_stored_without_a_byte_order_mark():
     text = "\n " + json.dumps(POLICY, indent=2, ensure_ascii=False)
-    stored = normalize_policy(text.encode(encoding), "b", minio_compat=False)
+    stored = normalize_policy(text.encode("utf-8-sig"), "b", minio_compat=False)
     assert stored == text.encode()
     assert len(parse_bucket_policy(stored, "b").statements) == 1
 
@@ -138,13 +137,14 @@ def test_plain_policy_is_stored_byte_for_byte(minio_compat):
     assert normalize_policy(data, "b", minio_compat=minio_compat) == data
 
 
-def test_policy_size_is_measured_in_utf8():
+def test_policy_size_does_not_count_a_byte_order_mark():
     text = json.dumps(POLICY).ljust(POLICY_BYTES_MAX)
-    assert normalize_policy(text.encode("utf-16"), "b", minio_compat=False) == text.encode()
-    too_large = (text + " ").encode("utf-16")
+    assert normalize_policy(text.encode("utf-8-sig"), "b", minio_compat=False) == text.encode()
+    too_large = (text + " ").encode("utf-8-sig")
     assert refusal(normalize_policy, too_large, "b", minio_compat=False).code == "PolicyTooLarge"
 
 
-def test_policy_in_a_legacy_encoding_names_the_cause():
-    data = json.dumps(POLICY, ensure_ascii=False).encode("latin-1")
-    assert "save it as UTF-8" in refusal(normalize_policy, data, "b", minio_compat=False).message
+@pytest.mark.parametrize("encoding", ["latin-1", "utf-16", "utf-16-be"])
+def test_policy_in_another_encoding_names_the_cause(encoding):
+    data = json.dumps(POLICY, ensure_ascii=False).encode(encoding)
+    assert "as UTF-8" in refusal(normalize_policy, data, "b", minio_compat=False).message

@@ -1,6 +1,6 @@
 """Every request document is checked against its schema, whichever way it was saved."""
 
-import codecs
+from itertools import product
 
 import botocore.session
 import pytest
@@ -280,10 +280,18 @@ def test_spellings_of_booleans(text, value):
 
 
 @pytest.mark.parametrize(
-    "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]
+    ("encoding", "declared", "blanks"),
+    [
+        *product(["utf-8", "utf-8-sig"], [None, "UTF-8"], ["", "\r\n  "]),
+        *product(["utf-16"], [None, "utf-16"], [""]),
+        ("utf-16-le", "UTF-16LE", ""),
+        ("utf-16-be", "UTF-16BE", ""),
+        # An editor converts a file without updating its declaration, and the mark then decides.
+        ("utf-16", "UTF-8", ""),
+        ("utf-8-sig", "utf-16", ""),
+        ("utf-8-sig", "ISO-8859-1", ""),
+    ],
 )
-@pytest.mark.parametrize("declared", [None, "UTF-8", "utf-16"])
-@pytest.mark.parametrize("blanks", ["", "\r\n  "])
 def test_document_reads_the_same_however_it_was_saved(encoding, declared, blanks):
     declaration = f'<?xml version="1.0" encoding="{declared}"?>\r\n' if declared else ""
     text = f"{blanks}{declaration}<Delete><Object><Key>é😀</Key></Object></Delete>\r\n"
@@ -299,8 +307,16 @@ def test_declared_single_byte_encoding_is_used():
         assert "encoding" in error.message
 
 
-def test_truncated_utf16_names_the_cause():
-    assert "UTF-16" in refusal(parse_delete, codecs.BOM_UTF16_LE + b"<\0D").message
+@pytest.mark.parametrize("encoding", ["utf-7", "cp037"])
+def test_encoding_that_could_hide_markup_from_the_limits_is_refused(encoding):
+    declared = encoding.replace("cp", "IBM")
+    text = f'<?xml version="1.0" encoding="{declared}"?><Delete>{OBJECT}</Delete>'
+    assert "use UTF-8" in refusal(parse_delete, text.encode(encoding)).message
+
+
+def test_document_that_is_not_in_its_declared_encoding_is_refused():
+    text = f'<?xml version="1.0" encoding="utf-16"?><Delete>{OBJECT}</Delete>'
+    assert "UTF-8" in refusal(parse_delete, text.encode()).message
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-32"])
