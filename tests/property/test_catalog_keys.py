@@ -23,7 +23,7 @@ from sos.catalog.schema.keys import (
 from sos.catalog.schema.records import encode_object, seal
 from sos.catalog.schema.results import KeyPage, ListedObject
 from sos.catalog.store.environment import Cursor
-from sos.catalog.store.list_objects import list_keys, rows_from
+from sos.catalog.store.list_objects import rows_from, scan_keys
 from tests.support.samples.catalog import object_record
 
 BUCKET_ID = 7 << 16
@@ -254,7 +254,7 @@ def test_page_matches_the_reference_listing(
     """P6: a page is the first entries after the position, including common prefixes."""
     transaction = transaction_of({key.encode() for key in keys})
 
-    page = list_keys(
+    (page,) = scan_keys(
         transaction, BUCKET_ID, prefix=prefix, delimiter=delimiter, after=after, limit=limit
     )
 
@@ -280,7 +280,7 @@ def test_pages_joined_equal_one_listing(
     joined: list[tuple[str, bool]] = []
     after, truncated = "", True
     while truncated:
-        page = list_keys(
+        (page,) = scan_keys(
             transaction, BUCKET_ID, prefix=prefix, delimiter=delimiter, after=after, limit=limit
         )
         assert not page.truncated or (page.last or "").encode() > after.encode(), (
@@ -298,7 +298,7 @@ def test_a_common_prefix_costs_one_seek(group_keys: int) -> None:
     keys = {f"{group:03}/{key}".encode() for group in range(5) for key in range(group_keys)}
     transaction = transaction_of(keys)
 
-    page = list_keys(transaction, BUCKET_ID, prefix="", delimiter="/", after="", limit=1000)
+    (page,) = scan_keys(transaction, BUCKET_ID, prefix="", delimiter="/", after="", limit=1000)
 
     assert len(page.common_prefixes) == 5
     assert len(transaction.seeks) <= 6
@@ -308,7 +308,7 @@ def test_a_listed_entry_shows_what_its_record_says() -> None:
     """A listing shows the object's size, ETag, time and checksum algorithm."""
     record = object_record()
 
-    page = list_keys(
+    (page,) = scan_keys(
         transaction_of({b"key"}), BUCKET_ID, prefix="", delimiter="", after="", limit=1
     )
 

@@ -260,16 +260,15 @@ class ListedObject(NamedTuple):
 class KeyPage:
     """A page of keys and common prefixes in byte order. ``last`` is the greatest of either kind.
 
-    ``ends_early`` means that the page stopped after skipping many delete markers. Then ``last`` is
-    the last marker, and the next page starts right after it, even within a common prefix. That page
-    may be empty.
+    ``is_partial`` means that the scan has paused among absent keys, and ``last`` is such a key. A
+    listing without a delimiter can continue after it. No S3 client gets such a page.
     """
 
     objects: list[ListedObject]
     common_prefixes: list[str]
     last: str | None
-    truncated: bool  # True only if another entry exists or the page ends early.
-    ends_early: bool = False
+    truncated: bool  # Another entry exists, or the page has ended among absent keys.
+    is_partial: bool = False
 
 
 @value()
@@ -293,6 +292,7 @@ class VersionPage:
     common_prefixes: list[str]
     last: VersionPosition | None
     truncated: bool
+    is_partial: bool = False  # As in ``KeyPage``.
 
 
 @value()

@@ -1,7 +1,7 @@
 """Lists keys with one scan over sorted rows that seeks past each common prefix.
 
-The cost is proportional to the entries returned, not to the keys skipped. Any transaction with
-sorted cursors works.
+The cost is proportional to the entries returned and the deleted keys between them. Any transaction
+with sorted cursors works.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from typing import Final
 from sos.catalog.schema.keys import OBJECTS, PIECE, Tree, deep_node, root_node, seek_key, successor
 from sos.catalog.schema.model import Switch
 from sos.catalog.schema.records import decode_listed, is_marker_row, unseal
-from sos.catalog.schema.results import KeyPage
+from sos.catalog.schema.results import KeyPage, ListedObject
 from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.past_rows import merge_past
 from sos.catalog.store.seek import rows_of
 
-# The delete markers that one page may skip, which block the event loop for 8 ms.
-MARKERS_MAX: Final = 5_000
+SLICE_SKIPS: Final = 500  # A scan pauses after this many absent keys, which take about 1 ms.
+SHORT_PAGE_SKIPS: Final = 500_000  # After this many, a page with an entry ends although not full.
 
 
 def rows_from(
@@ -93,7 +93,7 @@ def _walk(
         )
 
 
-def list_keys(
+def scan_keys(
     transaction: Transaction,
     bucket_id: int,
     *,
@@ -102,57 +102,68 @@ def list_keys(
     after: str,
     limit: int,
     is_inside: bool = False,
-    ends_inside: bool = False,
     switch: Switch | None = None,
-) -> KeyPage:
-    """Return the first ``limit`` keys and common prefixes after ``after``.
+) -> Iterator[KeyPage]:
+    """Yield the page of the first ``limit`` keys and common prefixes after ``after``, in slices.
 
-    A key whose current version is a delete marker is ignored, also for common prefixes.
-    ``is_inside`` means that the previous page ended early at ``after``. ``ends_inside`` allows this
-    page to end early within a common prefix. A caller that cannot pass that on to the next page
-    leaves it False, and the scan continues until it knows whether the prefix holds a key.
+    Each result is the page so far, and only the last one is not ``is_partial``. A key whose current
+    version is a delete marker is ignored, also for common prefixes. ``is_inside`` means that the
+    common prefix of ``after`` has not been listed yet.
     """
-    found: list[tuple[bytes, bytes, bytes]] = []
+    objects: list[ListedObject] = []
+    found: list[tuple[bytes, bytes, bytes]] = []  # Not decoded yet.
     common_prefixes: list[str] = []
-    if limit <= 0:
-        return KeyPage(objects=[], common_prefixes=[], last=None, truncated=False)
+
+    def page(last: bytes | None, *, truncated: bool, is_partial: bool = False) -> KeyPage:
+        objects.extend(decode_listed(found))
+        found.clear()
+        return KeyPage(
+            objects=objects,
+            common_prefixes=common_prefixes,
+            last=None if last is None else last.decode(),
+            truncated=truncated,
+            is_partial=is_partial,
+        )
+
     start = prefix.encode()
     cut = delimiter.encode()
-    target = first_target(start, b"" if is_inside else cut, after.encode())
+    target = first_target(start, b"" if is_inside else cut, after.encode()) if limit > 0 else None
     last: bytes | None = None
-    truncated = ends_early = False
+    truncated = False
     left = limit
-    markers_left = MARKERS_MAX
+    skipped = 0
     while target is not None:
         rows = visible_rows(transaction, bucket_id, start, target, switch)
         target = None
         for row in rows:
-            key = row[0]
             if is_marker_row(row[2]):
                 unseal(row[1], row[2])
-                markers_left -= 1
-                if markers_left < 0 and (ends_inside or not cut or key.find(cut, len(start)) < 0):
-                    last = key
-                    truncated = ends_early = True
+                skipped += 1
+                if skipped % SLICE_SKIPS:
+                    continue
+                if truncated := may_end_page(limit, left, skipped):
                     break
+                yield page(row[0], truncated=True, is_partial=True)
                 continue
-            if not left:
-                truncated = True
+            if truncated := not left:
                 break
             left -= 1
             if cut and (last := common_prefix(row, start, cut)) is not None:
                 common_prefixes.append(last.decode())
                 target = successor(last)
                 break
-            last = key
+            last = row[0]
             found.append(row)
-    return KeyPage(
-        objects=decode_listed(found),
-        common_prefixes=common_prefixes,
-        last=None if last is None else last.decode(),
-        truncated=truncated,
-        ends_early=ends_early,
-    )
+    yield page(last, truncated=truncated)
+
+
+def may_end_page(limit: int, left: int, skipped: int) -> bool:
+    """Return whether a page with room for ``left`` entries may end among absent keys.
+
+    An empty page never does, because clients take it for a missing folder. A short page rarely
+    does, because Hadoop takes a folder's marker without a second entry for an empty folder.
+    """
+    return not left or (left < limit and skipped >= SHORT_PAGE_SKIPS)
 
 
 def first_target(prefix: bytes, delimiter: bytes, after: bytes) -> bytes | None:

@@ -15,16 +15,22 @@ from sos.catalog.schema.records import decode_listed, decode_object, is_marker_r
 from sos.catalog.schema.results import ListedObject, VersionPage, VersionPosition
 from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store.environment import Transaction
-from sos.catalog.store.list_objects import MARKERS_MAX, common_prefix, first_target, visible_rows
+from sos.catalog.store.list_objects import (
+    SLICE_SKIPS,
+    common_prefix,
+    first_target,
+    may_end_page,
+    visible_rows,
+)
 from sos.catalog.store.seek import rows_of
 
-__all__ = ["list_versions"]
+__all__ = ["scan_versions"]
 
 _Row = tuple[bytes, bytes, bytes]
 _ORDER_MAX = (1 << 64) - 1
 
 
-def list_versions(
+def scan_versions(
     transaction: Transaction,
     bucket_id: int,
     *,
@@ -33,8 +39,8 @@ def list_versions(
     after: VersionPosition | None,
     limit: int,
     switch: Switch | None = None,
-) -> VersionPage:
-    """Return the first ``limit`` versions and common prefixes after ``after``.
+) -> Iterator[VersionPage]:
+    """Yield the first ``limit`` versions and common prefixes after ``after``, like ``scan_keys``.
 
     A running ``switch`` adds at most one version to a key. The key's before-image therefore has the
     right count of noncurrent versions.
@@ -48,7 +54,7 @@ def list_versions(
         if key.startswith(start) and not grouped:
             _rest_of_key(transaction, bucket_id, after, page, switch)
     target = first_target(start, cut, after.key.encode() if after is not None else b"")
-    absent_left = MARKERS_MAX
+    skipped = 0
     while target is not None and not page.is_full():
         rows = visible_rows(transaction, bucket_id, start, target, switch)
         target = None
@@ -56,11 +62,17 @@ def list_versions(
         common: bytes | None = None
         for row in rows:
             if switch is not None and _is_absent(row):
-                absent_left -= 1
-                if absent_left >= 0 or (cut and common_prefix(row, start, cut) is not None):
+                skipped += 1
+                if skipped % SLICE_SKIPS:
                     continue
                 _add_block(transaction, bucket_id, block, page)
-                return page.finish_early(row[0].decode())
+                block = []
+                if may_end_page(limit, page.room(), skipped):
+                    yield replace(page.finish(), truncated=True)
+                    return
+                position = VersionPosition(key=row[0].decode())
+                yield replace(page.finish(), last=position, truncated=True, is_partial=True)
+                continue
             if cut and (common := common_prefix(row, start, cut)) is not None:
                 break
             block.append(row)
@@ -70,7 +82,7 @@ def list_versions(
         if common is not None:
             page.add_prefix(common.decode())
             target = keys.successor(common)
-    return page.finish()
+    yield page.finish()
 
 
 def _is_absent(row: _Row) -> bool:
@@ -194,12 +206,6 @@ class _Page:
             last=self._position(),
             truncated=self._is_truncated,
         )
-
-    def finish_early(self, key: str) -> VersionPage:
-        """End after many skipped rows. Unless the page is full, the next starts after ``key``."""
-        if self._is_truncated:
-            return self.finish()
-        return replace(self.finish(), last=VersionPosition(key=key), truncated=True)
 
     def _position(self) -> VersionPosition | None:
         """Return the position of the last entry."""

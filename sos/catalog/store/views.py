@@ -46,9 +46,9 @@ from sos.catalog.store.environment import (
     translate_error,
 )
 from sos.catalog.store.idle_readers import IdleReaders
-from sos.catalog.store.list_objects import list_keys
+from sos.catalog.store.list_objects import scan_keys
 from sos.catalog.store.list_uploads import list_uploads
-from sos.catalog.store.list_versions import list_versions
+from sos.catalog.store.list_versions import scan_versions
 from sos.catalog.store.row_reader import RowReader
 from sos.shared.redundancy import Scheme
 
@@ -139,25 +139,19 @@ class View(RowReader):
         delimiter: str = "",
         after: str = "",
         limit: int,
-        is_inside: bool = False,
-        ends_inside: bool = False,
         switch: Switch | None = None,
     ) -> KeyPage:
-        """Return the first ``limit`` entries after ``after``. An empty parameter counts as absent.
-
-        ``list_objects.list_keys`` describes ``is_inside`` and ``ends_inside``.
-        """
-        return list_keys(
+        """Return the first slice of ``scan_keys``. An empty parameter counts as absent."""
+        pages = scan_keys(
             self.transaction,
             bucket_id,
             prefix=prefix,
             delimiter=delimiter,
             after=after,
             limit=limit,
-            is_inside=is_inside,
-            ends_inside=ends_inside,
             switch=switch,
         )
+        return next(pages)
 
     def list_versions(
         self,
@@ -169,8 +163,8 @@ class View(RowReader):
         limit: int,
         switch: Switch | None = None,
     ) -> VersionPage:
-        """Return the first ``limit`` versions and common prefixes after a position."""
-        return list_versions(
+        """Return the first slice of ``scan_versions``."""
+        pages = scan_versions(
             self.transaction,
             bucket_id,
             prefix=prefix,
@@ -179,6 +173,7 @@ class View(RowReader):
             limit=limit,
             switch=switch,
         )
+        return next(pages)
 
     def list_uploads(
         self,

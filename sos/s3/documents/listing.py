@@ -129,17 +129,16 @@ def parse_version_marker(params: Mapping[str, str]) -> tuple[str, str]:
 class ListPosition(NamedTuple):
     """The position after which a page starts.
 
-    ``is_inside`` means that the previous page ended early (``KeyPage.ends_early``), so the position
-    may lie inside a common prefix.
+    ``is_inside`` comes from a token of 0.9.0, whose pages could end within a common prefix.
     """
 
     after: str
     is_inside: bool = False
 
 
-def seal_token(secret: bytes, last: str, *, is_inside: bool = False) -> str:
+def seal_token(secret: bytes, last: str) -> str:
     """Return a token for the entries after ``last``. It works on every node and never expires."""
-    return _seal(secret, _KEYS_DOMAIN, last, _INSIDE_VERSION if is_inside else _TOKEN_VERSION)
+    return _seal(secret, _KEYS_DOMAIN, last)
 
 
 def open_token(secret: bytes, token: str) -> ListPosition:
@@ -158,8 +157,8 @@ def list_position(secret: bytes, *, token: str | None, start_after: str | None) 
     return open_token(secret, token)
 
 
-def _seal(secret: bytes, domain: bytes, last: str, version: bytes = _TOKEN_VERSION) -> str:
-    body = version + last.encode()
+def _seal(secret: bytes, domain: bytes, last: str) -> str:
+    body = _TOKEN_VERSION + last.encode()
     return urlsafe_b64encode(_mac(secret, domain, body) + body).decode().rstrip("=")
 
 

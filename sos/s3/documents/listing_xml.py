@@ -92,8 +92,7 @@ def render_list_objects(
 ) -> bytes:
     """Render the result of a ListObjects.
 
-    AWS sends ``NextMarker`` only with a delimiter (S3 API, ListObjects). SOS also sends it if the
-    page ends early, because the client could not continue from the last key.
+    AWS sends ``NextMarker`` only with a delimiter (S3 API, ListObjects).
     """
     encode = encoder(operation.list)
     parts = [
@@ -101,7 +100,7 @@ def render_list_objects(
         encoded("Prefix", operation.list.prefix, encode),
         encoded("Marker", operation.marker, encode),
     ]
-    if page.ends_early or (page.truncated and operation.list.delimiter):
+    if page.truncated and operation.list.delimiter:
         assert page.last is not None, "a truncated page has a last entry"
         parts.append(encoded("NextMarker", page.last, encode))
     parts += page_head("MaxKeys", operation.list, encode, truncated=page.truncated)

@@ -100,12 +100,10 @@ class ListingHandlers:
             start_after=operation.start_after,
         )
         metadata = self._metadata(exchange, operation)
-        page = await self._page(
-            exchange, operation, operation.list, position, ends_inside=True, metadata=metadata
-        )
+        page = await self._page(exchange, operation, operation.list, position, metadata)
         token = None
         if page.truncated and page.last is not None:
-            token = seal_token(constants.token_secret, page.last, is_inside=page.ends_early)
+            token = seal_token(constants.token_secret, page.last)
         authorization = exchange.authorization
         return self._response(
             render_list_objects_v2(
@@ -205,8 +203,6 @@ class ListingHandlers:
         operation: BucketOperation,
         parameters: ListParameters,
         position: ListPosition,
-        *,
-        ends_inside: bool = False,
         metadata: ListedMetadata | None = None,
     ) -> KeyPage:
         await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -219,7 +215,6 @@ class ListingHandlers:
             after=position.after,
             limit=parameters.max_keys,
             is_inside=position.is_inside,
-            ends_inside=ends_inside,
             inspect=metadata.collect if metadata else None,
         )
         if isinstance(page, Rejection):

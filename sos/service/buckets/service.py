@@ -4,21 +4,24 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from sos.base.errors import FeatureNotEnabled, QueueFull
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.catalog.schema.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, account_number
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.results import KeyPage, Rejection, VersionPage
+from sos.catalog.store.list_objects import scan_keys
+from sos.catalog.store.list_versions import scan_versions
 from sos.service.catalog_access.session import conflict_attempts
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Set
+    from collections.abc import Callable, Iterator, Set
 
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
-    from sos.catalog.schema.results import KeyPage, Result, VersionPage, VersionPosition
+    from sos.catalog.schema.results import Result, VersionPosition
     from sos.catalog.store.views import View
     from sos.service.catalog_access.session import CatalogSession
 
@@ -205,26 +208,8 @@ class BucketService:
 
         ``inspect`` is called with the page in that view.
         """
-
-        def query(view: View) -> VersionPage | Rejection:
-            if not session.lookups.is_valid_key(view, access_key):
-                return Rejection.INVALID_ACCESS_KEY
-            record = session.lookups.bucket(view, bucket)
-            if record is None:
-                return Rejection.NO_SUCH_BUCKET
-            page = view.list_versions(
-                record.bucket_id,
-                prefix=prefix,
-                delimiter=delimiter,
-                after=after,
-                limit=limit,
-                switch=record.switch,
-            )
-            if inspect is not None:
-                inspect(view, record, page)
-            return page
-
-        return await session.read(query)
+        scan = partial(scan_versions, prefix=prefix, delimiter=delimiter, after=after, limit=limit)
+        return await _list(session, access_key, bucket, scan, inspect)
 
     async def list_keys(
         self,
@@ -237,36 +222,46 @@ class BucketService:
         after: str,
         limit: int,
         is_inside: bool = False,
-        ends_inside: bool = False,
         inspect: Callable[[View, BucketRecord, KeyPage], None] | None = None,
     ) -> KeyPage | Rejection:
         """Return one page of keys and common prefixes after ``after``, from one view.
 
-        ``sos.catalog.store.list_objects.list_keys`` describes ``is_inside`` and ``ends_inside``,
-        which concern pages that end early. ``inspect`` is called with the page in its view.
+        ``scan_keys`` describes ``is_inside``. ``inspect`` is called with the page in its view.
         """
+        scan = partial(
+            scan_keys,
+            prefix=prefix,
+            delimiter=delimiter,
+            after=after,
+            limit=limit,
+            is_inside=is_inside,
+        )
+        return await _list(session, access_key, bucket, scan, inspect)
 
-        def query(view: View) -> KeyPage | Rejection:
-            if not session.lookups.is_valid_key(view, access_key):
-                return Rejection.INVALID_ACCESS_KEY
-            record = session.lookups.bucket(view, bucket)
-            if record is None:
-                return Rejection.NO_SUCH_BUCKET
-            page = view.list_keys(
-                record.bucket_id,
-                prefix=prefix,
-                delimiter=delimiter,
-                after=after,
-                limit=limit,
-                is_inside=is_inside,
-                ends_inside=ends_inside,
-                switch=record.switch,
-            )
+
+async def _list[Page: (KeyPage, VersionPage)](
+    session: CatalogSession,
+    access_key: AccessKeyId,
+    bucket: str,
+    scan: Callable[..., Iterator[Page]],
+    inspect: Callable[[View, BucketRecord, Page], None] | None,
+) -> Page | Rejection:
+    """Run ``scan`` over a bucket until its page is complete."""
+
+    def slices(view: View) -> Iterator[Page | Rejection | None]:
+        if not session.lookups.is_valid_key(view, access_key):
+            yield Rejection.INVALID_ACCESS_KEY
+        elif (record := session.lookups.bucket(view, bucket)) is None:
+            yield Rejection.NO_SUCH_BUCKET
+        else:
+            pages = scan(view.transaction, record.bucket_id, switch=record.switch)
+            while (page := next(pages)).is_partial:
+                yield None
             if inspect is not None:
                 inspect(view, record, page)
-            return page
+            yield page
 
-        return await session.read(query)
+    return await session.read_in_slices(slices)
 
 
 def _has_only_many_uploads(bucket: BucketRecord | None) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import islice
 from traceback import clear_frames
 from typing import TYPE_CHECKING, Final
 
@@ -44,6 +45,8 @@ _SCAN_BATCH_ROWS: Final = 100  # Inline bodies checked between two yields to the
 # A watch outlives its last user by this long, because a consumer is absent between two requests.
 _LINGER_S: Final = 1.0
 _CHECKPOINT_POLL_S: Final = 0.5
+_SHARED_VIEW_SLICES: Final = 8
+_LONG_QUERIES_MAX: Final = 4  # Each holds a reader slot, and adds a slice to each loop iteration.
 
 
 class _SharedView:
@@ -110,6 +113,7 @@ class CatalogClient:
         self._durable_index = 0  # The applied index at this process's last sync of the catalog.
         self._generation = 0  # The newest catalog generation that the core has announced.
         self._shared: _SharedView | None = None
+        self._long_queries = asyncio.Semaphore(_LONG_QUERIES_MAX)
 
     def dating_clock(self, clock: Clock) -> Clock:
         """Return a clock like ``clock`` that is never behind the store's trusted time."""
@@ -137,6 +141,30 @@ class CatalogClient:
         barrier = await self._barrier()
         return await self._retry(partial(self._query_after, barrier, query))
 
+    async def read_in_slices[T](self, query: Callable[[View], Iterator[T | None]]) -> T:
+        """Like ``read``, for a long query that yields None after each slice, and then its answer.
+
+        The answer comes from one view. Other requests run between the slices, unless no view may
+        stay open. A query that outlasts the barrier's shared view starts again in its own view.
+        """
+        answer = await self.read(lambda view: _answer(islice(query(view), _SHARED_VIEW_SLICES)))
+        if answer is not None:
+            return answer
+        async with self._long_queries:
+            try:
+                view = await self._retry(self.open_long_view)
+                if view is None:
+                    answer = self.peek(lambda view: _answer(query(view)))
+                else:
+                    with view:
+                        slices = query(view)
+                        while (answer := next(slices)) is None:  # noqa: ASYNC110 - it waits for nothing
+                            await asyncio.sleep(0)
+            except Corruption as error:
+                raise self.report_corruption(error) from error
+        assert answer is not None, "the query ended without an answer"
+        return answer
+
     def peek[T](self, query: Callable[[View], T]) -> T:
         """Run ``query`` in the local view, without a barrier.
 
@@ -158,7 +186,7 @@ class CatalogClient:
         return await self._retry(partial(self._query_now, query), on_restored)
 
     def open_long_view(self) -> View | None:
-        """Return a local view that may stay open for about a second. The caller closes it.
+        """Return a local view that may stay open while other requests run. The caller closes it.
 
         Returns None if the view would block the catalog, or keep pages that a full disk needs.
         Raises: ViewBehind, Corruption, Unavailable.
@@ -322,6 +350,10 @@ class CatalogClient:
                 return query(view)
         except ViewBehind as error:
             raise NodeUnavailable("the catalog is being replaced") from error
+
+
+def _answer[T](slices: Iterator[T | None]) -> T | None:
+    return next((answer for answer in slices if answer is not None), None)
 
 
 class _Feed:

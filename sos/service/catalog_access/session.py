@@ -183,6 +183,10 @@ class CatalogSession:
         """
         return self._catalog.read(self._authorized(self._authorization, query))
 
+    def read_in_slices[T](self, query: Callable[[View], Iterator[T | None]]) -> Awaitable[T]:
+        """Like ``read``, for a long query. See ``CatalogClient.read_in_slices``."""
+        return self._catalog.read_in_slices(self._authorized(self._authorization, query))
+
     def read_again[T](self, query: Callable[[View], T]) -> Awaitable[T]:
         """Like ``read``, but without a barrier, for a request that has waited since a ``read``."""
         return self._catalog.peek_or_repair(self._authorized(self._authorization, query))

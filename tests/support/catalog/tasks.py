@@ -7,6 +7,7 @@ from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.model import LockMode, ObjectLock
 from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, StartRollback, TaskOptions
 from sos.catalog.schema.snapshots.history import CreateSnapshot
+from sos.catalog.store.list_versions import scan_versions
 from sos.shared.lifecycle_rule import DAY_MS
 from tests.support.samples.catalog import ROOT, delete
 from tests.support.samples.uploads import NOW
@@ -60,8 +61,10 @@ def versions(catalog, limit=100, delimiter=""):
     bucket, found, after = catalog.bucket(), set(), None
     with catalog.store.view() as view:
         while True:
-            page = view.list_versions(
+            *_, page = scan_versions(
+                view.transaction,
                 bucket.bucket_id,
+                prefix="",
                 delimiter=delimiter,
                 after=after,
                 limit=limit,
@@ -75,6 +78,7 @@ def versions(catalog, limit=100, delimiter=""):
             found.update(page.common_prefixes)
             if not page.truncated:
                 return found
+            assert page.versions or page.common_prefixes, "a truncated page is empty"
             after = page.last
 
 

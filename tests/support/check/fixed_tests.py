@@ -19,6 +19,7 @@ FEATURES: Final = {
             unit/s3 unit/service property/test_s3_signatures.py
             compat/test_operations.py::*[http*] compat/test_boto3.py::*[cluster*]
             integration/s3/test_control_api.py integration/s3/test_absent_features.py
+            integration/s3/test_deleted_keys.py
         """,
         fault="chaos/test_chaos.py::test_three_nodes_under_faults",
     ),

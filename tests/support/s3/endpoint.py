@@ -95,6 +95,9 @@ class StoreViews:
         assert self._store.generation >= generation
         return view
 
+    def allows_long_views(self) -> bool:
+        return self._store.allows_long_views()
+
 
 class DirectLink:
     """A ``CoreLink`` without a core. Each command is one log entry and is applied at once.

@@ -133,7 +133,7 @@ def trim(catalog):
 
 @pytest.mark.parametrize("versioning", Versioning)
 def test_readers_see_the_old_state_until_the_last_step(catalog, versioning, monkeypatch):
-    monkeypatch.setattr(list_versions, "MARKERS_MAX", 1)
+    monkeypatch.setattr(list_versions, "SLICE_SKIPS", 1)
     if versioning is not Versioning.NEVER:
         catalog.do(SetVersioning(**OWN, versioning=versioning))
     have_accident(catalog)

@@ -215,13 +215,13 @@ def test_listing_has_the_folders_of_the_past(catalog):
 
 
 def test_page_skips_a_bounded_number_of_later_keys(catalog, monkeypatch):
-    monkeypatch.setattr(list_objects, "MARKERS_MAX", 2)
+    monkeypatch.setattr(list_objects, "SLICE_SKIPS", 3)
     run(catalog.store, catalog.log, put("z"), create_snapshot("one"), *map(put, "abcdefg"))
 
     with catalog.store.view() as view:
         page = view.list_keys(BUCKET_ID, limit=9, switch=Switch("", number_of(view, "one")))
 
-    assert (page.objects, page.last, page.ends_early) == ([], "c", True)
+    assert (page.objects, page.last, page.is_partial) == ([], "c", True)
     assert sizes(catalog, "one") == {"z": 0}
 
 

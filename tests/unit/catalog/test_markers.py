@@ -1,4 +1,4 @@
-"""Listings across many delete markers end pages early without changing the overall result."""
+"""Slices and short pages among delete markers do not change the overall result of a listing."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ import pytest
 
 from sos.catalog.schema.commands import SetVersioning
 from sos.catalog.schema.model import Versioning
+from sos.catalog.store import list_objects
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.s3.documents.listing import open_token, seal_token
+from sos.catalog.store.list_objects import scan_keys
+from sos.s3.documents.listing import open_token
 from tests.support.samples.catalog import ROOT, Log, create_bucket, delete, formation, put, run
 
 GONE = ["a/1", "a/2", "a/3", "a/5", "b", "c/1", "c/2", "c/3", "d", "e", "f/9"]
@@ -27,47 +29,46 @@ def store(tmp_path: Path) -> CatalogStore:
     return store
 
 
-@pytest.mark.parametrize("delimiter", ["", "/"])
-@pytest.mark.parametrize("is_second", [False, True], ids=["v1", "v2"])
-@pytest.mark.parametrize("limit", [1, 2, 9])
-def test_pages_that_end_early_join_to_the_whole(
-    store: CatalogStore,
-    monkeypatch: pytest.MonkeyPatch,
-    delimiter: str,
-    is_second: bool,
-    limit: int,
-) -> None:
-    """No key is missed or repeated, and no page skips more markers than the limit.
+def scan(view, **parameters):
+    return scan_keys(view.transaction, view.bucket("bucket").bucket_id, prefix="", **parameters)
 
-    A version 1 listing can resume only from a key, so it scans a common prefix up to its first key.
-    """
-    monkeypatch.setattr("sos.catalog.store.list_objects.MARKERS_MAX", 2)
-    found: list[str] = []
-    after, is_inside, early = "", False, 0
+
+@pytest.mark.parametrize("delimiter", ["", "/"])
+@pytest.mark.parametrize("limit", [1, 2, 9])
+@pytest.mark.parametrize("short_page_skips", [1, 100])
+def test_pages_join_to_the_whole(store, monkeypatch, delimiter, limit, short_page_skips):
+    monkeypatch.setattr(list_objects, "SLICE_SKIPS", 2)
+    monkeypatch.setattr(list_objects, "SHORT_PAGE_SKIPS", short_page_skips)
+    found = []
+    after = ""
     with store.view() as view:
-        bucket = view.bucket("bucket")
-        assert bucket is not None
         for _ in range(30):
-            page = view.list_keys(
-                bucket.bucket_id,
-                delimiter=delimiter,
-                after=after,
-                limit=limit,
-                is_inside=is_inside,
-                ends_inside=is_second,
-            )
-            found += sorted([one.key for one in page.objects] + page.common_prefixes)
-            early += page.ends_early
+            *_, page = scan(view, delimiter=delimiter, after=after, limit=limit)
+            entries = sorted([entry.key for entry in page.objects] + page.common_prefixes)
+            found += entries
             if not page.truncated:
                 break
-            assert page.last is not None
-            assert page.last > after
-            after = page.last
-            if is_second:
-                token = seal_token(SECRET, after, is_inside=page.ends_early)
-                after, is_inside = open_token(SECRET, token)
-        else:
-            raise AssertionError("a pager without end")
+            after = entries[-1]
+            assert page.last == after
     assert found == (["a/", "c0", "f/", "g"] if delimiter else HERE)
-    assert early > 0
+    store.close()
+
+
+def test_first_slices_join_to_the_whole(store, monkeypatch):
+    """A mirror reads a bucket in this way."""
+    monkeypatch.setattr(list_objects, "SLICE_SKIPS", 2)
+    with store.view() as view:
+        pages = [next(scan(view, delimiter="", after="", limit=9))]
+        while pages[-1].truncated:
+            pages.append(next(scan(view, delimiter="", after=pages[-1].last, limit=9)))
+    assert [entry.key for page in pages for entry in page.objects] == HERE
+    assert len(pages) == len(GONE) // 2 + 1
+    store.close()
+
+
+def test_token_of_0_9_0_continues_within_a_common_prefix(store):
+    after, is_inside = open_token(SECRET, "D4ooiEe4nyF4g-YeaTCXLgJhLzM")
+    with store.view() as view:
+        (page,) = scan(view, delimiter="/", after=after, limit=1, is_inside=is_inside)
+    assert page.common_prefixes == ["a/"]
     store.close()

@@ -43,4 +43,17 @@ frame.to_csv(f"s3://{BUCKET}/table.csv", index=False, storage_options=options)
 check(len(pd.read_csv(f"s3://{BUCKET}/table.csv", storage_options=options)) == 10_000, "csv")
 fs.rm(BUCKET, recursive=True)
 check(not fs.exists(f"{BUCKET}/moved"), "removed")
+
+# A retention job has deleted a table's first partitions.
+lake = f"{BUCKET}-lake"
+fs.mkdir(lake)
+fs.make_bucket_versioned(lake)
+frame.to_parquet(f"s3://{lake}/sales/day=9999/part-0.parquet", storage_options=options)
+for start in range(0, 6_000, 1_000):
+    gone = [{"Key": f"sales/day={day:04}/part-0.parquet"} for day in range(start, start + 1_000)]
+    fs.call_s3("delete_objects", Bucket=lake, Delete={"Objects": gone, "Quiet": True})
+fs.invalidate_cache()
+check(fs.exists(f"{lake}/sales"), "a folder behind 6,000 deleted keys")
+sales = pd.read_parquet(f"s3://{lake}/sales", storage_options=options)
+check(len(sales) == len(frame), "a table behind 6,000 deleted keys")
 print(s3fs.__version__)

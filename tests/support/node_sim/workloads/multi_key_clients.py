@@ -159,7 +159,6 @@ class MultiKeyClients:
                 delimiter="",
                 after=after,
                 limit=size,
-                ends_inside=True,
             )
             if isinstance(page, Rejection):
                 raise Refused(str(page))
