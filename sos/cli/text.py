@@ -25,9 +25,10 @@ def read_text(label: str, path: str) -> str:
 
 
 def read_secret(flag: str, path: str, noun: str) -> str:
+    """Return the only line of a file, or of standard input for "-"."""
     text = read_text(flag, path)
     secret = trim(text)
-    if not 0 < len(secret) < _SECRET_CHARS_MAX:
+    if not 0 < len(secret) <= _SECRET_CHARS_MAX or "\n" in secret:
         fail(f"{flag} {path}: expected one line with the {noun}", 2)
     if secret != text.strip("\n"):
         warn(f"the blanks around the {noun} are not part of it")

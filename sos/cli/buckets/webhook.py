@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
-from typing import Final
 
 import click
 from msgspec import structs
@@ -23,18 +21,14 @@ from sos.admin.operations.webhooks import (
     WebhookRow,
 )
 from sos.base.text.durations import approximate_duration
-from sos.base.text.text_input import decode_text, trim
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, signing_secret
-from sos.cli.options import TRIMMED, UserPath, fail
+from sos.cli.options import TRIMMED, fail
 from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
-from sos.cli.text import columns
+from sos.cli.text import TEXT_FILE, columns, read_secret
 from sos.cli.verbs import Verbs
-from sos.host.filesystem.user_files import read_file
 from sos.net.address import Address, is_loopback
-
-_LINE_BYTES_MAX: Final = 4096
 
 
 @click.group(cls=Verbs)
@@ -48,13 +42,13 @@ def webhook() -> None:
 @click.option(
     "--secret-file",
     metavar="FILE",
-    type=UserPath(readable=False),
+    type=TEXT_FILE,
     help="Sign with the secret in this file (whsec_ and base64) instead of a new one.",
 )
 @click.option(
     "--auth-token-file",
     metavar="FILE",
-    type=UserPath(readable=False),
+    type=TEXT_FILE,
     help="Send the token in this file as `Authorization: Bearer TOKEN`.",
 )
 @click.option("--replace", is_flag=True, help="Change the URL, secret and token if NAME exists.")
@@ -89,9 +83,12 @@ def create(
     if keep_secret and (secret_file is not None or not replace):
         fail("--keep-secret needs --replace, and excludes --secret-file", 2)
     if url == "-":
-        url = trim(sys.stdin.buffer.readline(_LINE_BYTES_MAX).decode(errors="replace"))
-    secret = None if secret_file is None else _read_secret("--secret-file", secret_file)
-    token = None if auth_token_file is None else _read_secret("--auth-token-file", auth_token_file)
+        url = read_secret("URL", url, "URL")
+    secret = token = None
+    if secret_file is not None:
+        secret = read_secret("--secret-file", secret_file, "signing secret")
+    if auth_token_file is not None:
+        token = read_secret("--auth-token-file", auth_token_file, "token")
     body = NewWebhook(name, url, secret, replace, auth_token=token, keep_secret=keep_secret)
     try:
         added, document = ask(admin, data, ADD_WEBHOOK, body)
@@ -131,13 +128,6 @@ def _add_with_clear_url(admin: Address, data: str | None, body: NewWebhook) -> A
         admin, ADD_WEBHOOK.method, ADD_WEBHOOK.path, body=request, root_secret_key=secret
     )
     return Answer(decode(document, AddedWebhook), document)
-
-
-def _read_secret(flag: str, path: str) -> str:
-    try:
-        return trim(decode_text(read_file(path)))
-    except ValueError as error:
-        fail(f"{flag} {path}: {error}", 2)
 
 
 @webhook.command("list")

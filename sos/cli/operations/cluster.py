@@ -25,7 +25,7 @@ from sos.cli.replies import ask
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.config.cluster_key import check_new_key
-from sos.config.secret_files import read_cluster_key
+from sos.config.secret_files import read_secret_file
 from sos.host.filesystem import files
 
 _POLL_S: Final = 0.3
@@ -164,7 +164,7 @@ def _new_key(path: str) -> str:
         if not os.path.lexists(path):
             _create_key_file(path)
             click.echo(f"wrote a new key to {path}", err=True)
-        return check_new_key(read_cluster_key(path))
+        return check_new_key(read_secret_file(path).strip())
     except OSError as error:
         fail(f"--new-key-file {path}: cannot be created: {error.strerror}", 2)
     except ValueError as error:

@@ -105,7 +105,11 @@ def test_key_file_of_the_last_rotation_is_reported_as_no_change(tmp_path):
     assert "changed nothing" in second.stderr
 
 
-@pytest.mark.parametrize("content", ["", "short", "two lines of a key\nthat is long enough"])
+@pytest.mark.parametrize(
+    "content",
+    ["", "short", "two lines of a key\nthat is long enough", "k" * 4096 + "\nmore"],
+    ids=["empty", "short", "two lines", "long"],
+)
 def test_malformed_key_is_refused_before_any_request(tmp_path, content):
     (path := tmp_path / "new").write_text(content)
     (node,) = Cluster(tmp_path, count=1).nodes

@@ -104,14 +104,50 @@ def test_an_eavesdropper_sees_neither_the_url_nor_the_secret(node, tmp_path):
         (("bad", "http://127.0.0.1/hidden\r\nx"), "encode it"),
         (("bad", "http://127.0.0.1/hidden\udcff"), "encode it"),
         (("bad", "http://127.0.0.1/" + "hidden" * 400), "longer than"),
-        (("bad", URL, "--secret-file", __file__), "a signing secret is"),
+        (("bad", URL, "--secret-file", "-"), "a signing secret is"),
     ],
 )
 def test_invalid_webhook_is_refused_without_quoting_its_url(node, words, message):
-    refused = refusal(node, "webhook", "add", *words)
+    refused = refusal(node, "webhook", "add", *words, stdin="hidden")
     assert message in refused
     assert "hidden" not in refused
     assert "bad" not in listed(node)
+
+
+def test_url_on_standard_input_is_decoded_and_trimmed(node):
+    saved = "\r\n  https://[::1]:9/a \r\n\r\n".encode("utf-8-sig")
+    run_json(node, "webhook", "create", "saved", "-", stdin=saved)
+    assert listed(node)["saved"]["origin"] == "https://[::1]:9"
+
+
+@pytest.mark.parametrize(
+    ("stdin", "message"),
+    [
+        (f"{URL}\n{URL}\n", "expected one line with the URL"),
+        (f"{URL}\n&hidden=wrapped\n", "expected one line with the URL"),
+        ("\n", "expected one line with the URL"),
+        (f"{URL} {URL}", "encode it"),
+        (f"{URL}{' ' * 5000}hidden", "expected one line with the URL"),
+        (URL.encode("utf-16"), "save the file as UTF-8"),
+    ],
+    ids=["two", "wrapped", "empty", "words", "long", "utf-16"],
+)
+def test_standard_input_that_is_not_one_url_is_refused(node, stdin, message):
+    refused = refusal(node, "webhook", "create", "not-one", "-", "--replace", stdin=stdin)
+    assert message in refused
+    assert "hidden" not in refused
+    assert "not-one" not in listed(node)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("webhook", "create", "lines", URL, "--auth-token-file", "-"),
+        ("key", "create", "--access-key", "LINES", "--secret-key-file", "-"),
+    ],
+)
+def test_secret_of_several_lines_is_refused(node, words):
+    assert "expected one line" in refusal(node, *words, stdin="hidden-first\nhidden-second\n")
 
 
 def test_existing_name_needs_replace(node, name):
