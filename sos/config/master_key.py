@@ -27,8 +27,10 @@ from sos.host.filesystem.user_files import read_file
 
 KEYS_MAX: Final = 64
 _KEY: Final = re.compile(r"[0-9a-fA-F]{64}")
-_NAMED_KEY: Final = re.compile(r"\s*[^\s#:]+:\S")
+_NAMED_KEY: Final = re.compile(r"[^:]+:.")
 _ASSIGNMENT: Final = re.compile(r"^\s*(export\s+)?SOS_MASTER_KEY\s*=")
+# Bare hex digits could be another secret, but NAME:BASE64 is a master key in any variable.
+_NAMED_ASSIGNMENT: Final = re.compile(r"^\s*(export\s+)?[A-Z][A-Z_0-9]*\s*=")
 _IGNORED: Final = str.maketrans(dict.fromkeys(f"\"'{BYTE_ORDER_MARK}", " "))
 _ADVICE: Final = "`openssl rand -hex 32` makes a key"
 
@@ -42,7 +44,7 @@ def parse_master_keys(text: str) -> tuple[str, ...]:
     """
     keys: dict[str, None] = {}
     for number, line in enumerate(text.split("\n"), start=1):
-        for word in split_list(_ASSIGNMENT.sub("", line.translate(_IGNORED).partition("#")[0])):
+        for word in _words(line, _ASSIGNMENT):
             if not _KEY.fullmatch(word):
                 found = "other characters" if len(word) == 64 else f"{len(word)} characters"
                 raise ValueError(f"line {number}: expected 64 hex digits, not {found}; {_ADVICE}")
@@ -52,6 +54,10 @@ def parse_master_keys(text: str) -> tuple[str, ...]:
     if len(keys) > KEYS_MAX:
         raise ValueError(f"it has more than {KEYS_MAX} keys; remove the retired ones")
     return tuple(keys)
+
+
+def _words(line: str, assignment: re.Pattern[str]) -> list[str]:
+    return split_list(assignment.sub("", line.translate(_IGNORED).partition("#")[0]))
 
 
 def parse_named_keys(items: Sequence[str]) -> KeyReading:
@@ -68,16 +74,17 @@ def parse_named_keys(items: Sequence[str]) -> KeyReading:
         keys = ()
     if not keys or not all(map(_KEY.fullmatch, keys)):
         raise ValueError("expected NAME:KEY, where `openssl rand -base64 32` makes KEY")
-    names = tuple(item.partition(":")[0].strip() for item in items)
+    names = tuple(_NAMED_ASSIGNMENT.sub("", item.partition(":")[0]).strip() for item in items)
     are_usable = all(name and name.isascii() and name.isprintable() for name in names)
     return KeyReading(keys, names=names if are_usable else ())
 
 
 def _parse_output(text: str) -> KeyReading:
     """Parse a command's output, which is a key file or MinIO's variable. Raises: ValueError."""
-    if not _NAMED_KEY.match(text):
+    words = [word for line in text.split("\n") for word in _words(line, _NAMED_ASSIGNMENT)]
+    if not words or not _NAMED_KEY.match(words[0]):
         return KeyReading(parse_master_keys(text))
-    keys, _, names = parse_named_keys(split_list(text))
+    keys, _, names = parse_named_keys(words)
     if not names:
         raise ValueError("a key's name is empty or not printable ASCII")
     return KeyReading(parse_master_keys(",".join(keys)), names=names)

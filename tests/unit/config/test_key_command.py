@@ -57,6 +57,23 @@ def test_output_in_the_form_of_minios_variable_names_the_key(tmp_path, program):
     assert config.s3.kms_key_names == ("first", "my-key")
 
 
+@pytest.mark.parametrize(
+    "form",
+    [
+        "MINIO_KMS_SECRET_KEY={}",
+        "KMS_KEY={}",
+        'export SOS_MASTER_KEY = "{}"  # since: May',
+        "# production: 1\r\n\r\n'{}',\r\n#old:" + "A" * 43 + "=",
+    ],
+)
+def test_named_form_ignores_what_the_hex_form_ignores(tmp_path, program, form):
+    named = f"app-key:{base64.b64encode(bytes.fromhex(MASTER_KEY)).decode()}"
+    (tmp_path / "output").write_text(form.format(named), encoding="utf-8-sig")
+    program.write(f"cat {tmp_path}/output")
+    config = configured(tmp_path, program.command)
+    assert (config.secrets.master_key, config.s3.kms_key_names) == (MASTER_KEY, ("app-key",))
+
+
 def test_flag_variable_and_file_share_one_run(tmp_path, program):
     command = f"{program.command} {TOKEN}"
     file = tmp_path / "sos.toml"
