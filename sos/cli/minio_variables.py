@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+import sys
+import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -41,7 +43,6 @@ class Variables:
         self.problems: list[str] = []
         self.warnings: list[str] = []
         self.ignored: list[str] = []  # Those of the warnings that name a setting without effect.
-        self.doubts: list[str] = []  # Problems for a new store, and warnings for an existing one.
         self.absent_files: list[str] = []  # Warnings, which also explain a missing setting.
         self.volumes: list[str] = []  # The directories of all drives.
         self.kms_key_names: tuple[str, ...] = ()  # ``master_keys`` sets those of MinIO's variable.
@@ -49,12 +50,15 @@ class Variables:
         self.invalid_keys: set[str] = set()  # The node's settings that the loader has rejected.
         given = dict(environment)
         path = given.pop("MINIO_CONFIG_ENV_FILE", "")
+        lines = ""
         if path and not self._is_absent("CONFIG_ENV_FILE", path):
             lines = self._read("MINIO_CONFIG_ENV_FILE", path, lambda: decode_text(read_file(path)))
-            given |= parse_assignments(lines)
-            self.doubts = [
-                f"MINIO_CONFIG_ENV_FILE {path}: {doubt}" for doubt in doubtful_lines(lines)
-            ]
+        source = f"MINIO_CONFIG_ENV_FILE {path}"
+        # These are problems for a new store, and warnings for an existing one.
+        self.doubts = [f"{source}: {doubt}" for doubt in doubtful_lines(lines)]
+        self.warnings += [f"{source}: {doubt}" for doubt in doubtful_lines(lines, of_others=True)]
+        self._from_file = parse_assignments(lines)
+        given |= self._from_file
         self.others = {name: text for name, text in given.items() if not name.startswith("MINIO_")}
         self.empty = {name for name, text in given.items() if not text}  # With the prefix.
         self.unused = {
@@ -63,6 +67,15 @@ class Variables:
             if text and name not in self.others and not is_service_variable(name, text)
         }
         self._has_default_secrets = self.switch("DEFAULT_SECRETS")
+
+    def export_file(self) -> None:
+        """Make the lines of MINIO_CONFIG_ENV_FILE variables of this process, except for secrets."""
+        from sos.config.model import secret_variables  # Most commands need no node settings.
+
+        hidden = secret_variables(self._from_file)
+        os.environ |= {name: text for name, text in self._from_file.items() if name not in hidden}
+        if sys.platform != "win32":
+            time.tzset()
 
     def add_defaults(self, defaults: Mapping[str, str]) -> None:
         """Add values that count as variables, unless those are set."""

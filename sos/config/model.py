@@ -817,6 +817,8 @@ class Config:
     dual_stack_ports: tuple[int, ...] = ()  # On these ports, 0.0.0.0 includes IPv6.
     # Further certificate and key files of the S3 and admin ports, chosen by the requested name.
     other_certificates: tuple[tuple[str, str], ...] = ()
+    # PEM texts from MinIO's folder CAs, which the node trusts beside the system's authorities.
+    authorities: tuple[str, ...] = field(default=(), repr=False)
     drive: DriveConfig | None = None  # Set only with several drives.
     hosts: tuple[Seed, ...] = ()  # Every node, if the URLs of `sos minio server` list several.
 

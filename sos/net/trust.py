@@ -4,9 +4,18 @@ from __future__ import annotations
 
 import errno
 import ssl
+from collections.abc import Iterable
 from contextlib import suppress
+from typing import Final
 
 from sos.host.filesystem.user_files import clean_pem, read_file
+
+_added_authorities: Final[set[str]] = set()
+
+
+def add_authorities(pems: Iterable[str]) -> None:
+    """Make this process trust these certificates like the system's, in every later context."""
+    _added_authorities.update(pems)
 
 
 def verifying_context(ca_path: str | None = None) -> ssl.SSLContext:
@@ -14,7 +23,12 @@ def verifying_context(ca_path: str | None = None) -> ssl.SSLContext:
 
     Raises: OSError.
     """
-    return _lenient(ssl.create_default_context() if ca_path is None else _trusting(ca_path))
+    if ca_path is not None:
+        return _lenient(_trusting(ca_path))
+    context = ssl.create_default_context()
+    for pem in _added_authorities:
+        context.load_verify_locations(cadata=pem)
+    return _lenient(context)
 
 
 def context_trusting(ca_pem: str) -> ssl.SSLContext:

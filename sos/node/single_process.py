@@ -39,6 +39,7 @@ from sos.host.storage.disk import DirectoryMark
 from sos.link.address import InProcessAddress
 from sos.link.disk_waits import running_time_memory
 from sos.net.in_process import InProcessListener
+from sos.net.trust import add_authorities
 from sos.node import admin_main, core_main, gateway
 from sos.node.startup.inheritance import Inheritance
 from sos.node.startup.launcher import PRIVATE_SOCKETS, SystemLauncher
@@ -92,6 +93,7 @@ def _serve(start: _Start, key_memory: memoryview) -> NoReturn:
 
         https.prepare_certificate(config)
     anchor_directory(config.node.data)
+    add_authorities(config.authorities)
 
     def exit_now(code: int) -> NoReturn:
         try:

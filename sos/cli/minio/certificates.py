@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import os
 import re
+import ssl
 from pathlib import Path
 from typing import Final
 
 from sos.base.limits import KIB
 from sos.cli.minio_variables import Variables
 from sos.host.filesystem import lookup
+from sos.host.filesystem.user_files import clean_pem, read_file
+from sos.net.trust import context_trusting
 
 # Compose files mount certificates in root's home, because MinIO's image runs as root.
 _DEFAULTS: Final = ("~/.minio/certs", "/root/.minio/certs")
@@ -27,8 +30,7 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
     ignored paths are added to the problems and warnings of ``variables``.
     """
     misnamed = []
-    for directory in map(os.path.expanduser, [given] if given else _DEFAULTS):
-        path = Path(os.path.abspath(directory))
+    for path in _directories(given):
         try:
             if pairs := _pairs_in(path, variables):
                 return pairs, ""
@@ -36,7 +38,7 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
             folders = (path, *_possible_subfolders(path), *certbot_folders)
             misnamed += [(path, file) for folder in folders for file in _tls_files(folder)]
         except OSError as error:
-            if os.path.lexists(directory) or (given and type(error) is PermissionError):
+            if os.path.lexists(path) or (given and type(error) is PermissionError):
                 variables.problems.append(f"--certs-dir {error.filename}: {error.strerror}")
     if misnamed:
         path, file = misnamed[0]
@@ -44,9 +46,40 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
             f"--certs-dir has {file}, but HTTPS needs public.crt and private.key in {path}: rename "
             "or link the files. For HTTP, move them away, or give an empty directory as --certs-dir"
         )
-    if given:
+    if given and not os.path.isdir(_directories(given)[0] / "CAs"):
         variables.drop(f"--certs-dir {given} has no public.crt, and is unused")
     return [], ""
+
+
+def find_authorities(given: str | None, variables: Variables) -> tuple[str, ...]:
+    """Return the PEM text of each certificate file below the folder CAs, and warn about others."""
+
+    def report(error: OSError) -> None:
+        if os.path.lexists(error.filename):
+            variables.drop(f"{error.filename} is ignored: {error.strerror}")
+
+    paths = {
+        folder / name
+        for directory in _directories(given)
+        for folder, _, names in (directory / "CAs").walk(on_error=report)
+        for name in names
+    }
+    found = []
+    for path in sorted(filter(os.path.isfile, paths)):  # Opening a pipe would block.
+        try:
+            if pem := clean_pem(read_file(str(path))).decode("ascii", "ignore"):
+                context_trusting(pem)
+                found.append(pem)
+        except ssl.SSLError:
+            variables.drop(f"{path} is ignored: it holds no PEM certificate")
+        except ValueError as error:
+            variables.drop(f"{path} is ignored: {error}")
+    return tuple(found)
+
+
+def _directories(given: str | None) -> list[Path]:
+    names = [given] if given else _DEFAULTS
+    return [Path(os.path.abspath(os.path.expanduser(name))) for name in names]
 
 
 def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
@@ -54,8 +87,6 @@ def _pairs_in(directory: Path, variables: Variables) -> list[tuple[str, str]]:
 
     Ignored folders are added to the warnings of ``variables``. Raises: OSError.
     """
-    if any(lookup.glob(directory, "CAs/*")):
-        variables.drop(f"{directory}/CAs is ignored: set SSL_CERT_FILE instead")
     if set(_NAMES).isdisjoint(os.listdir(directory)):
         return []
     folders = [directory]

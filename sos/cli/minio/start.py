@@ -125,6 +125,7 @@ class _Reader:
 
     def read(self, command: click.Command, given: Mapping[str, Any]) -> Start:
         variables = self._variables
+        variables.export_file()
         parameters = with_options(command, given, variables)
         switches = {name: parameters.pop(name) for name in SWITCHES}
         convert_from = parameters.pop("convert_from")

@@ -65,7 +65,9 @@ def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
     address = variables.take("ADDRESS")
     serves_metrics = _has_public_metrics(variables)
     console = _console_settings(flags, variables, has_public_metrics=serves_metrics)
-    pairs, misnamed = certificates.find_pairs(_certs_dir(flags, variables), variables)
+    certs_dir = _certs_dir(flags, variables)
+    pairs, misnamed = certificates.find_pairs(certs_dir, variables)
+    authorities = certificates.find_authorities(certs_dir, variables)
     settings = {
         "SOS_DATA": data,
         "SOS_S3": listen_address(flags.address or address, "s3"),
@@ -126,6 +128,7 @@ def translate(flags: ServerFlags, data: str, variables: Variables) -> Config:
             int(address[1:]) for address in addresses if re.fullmatch(r":\d+", address)
         ),
         other_certificates=tuple(pairs[1:]),
+        authorities=authorities,
         provisioning=Provisioning(
             buckets=dict.fromkeys((*config.s3.buckets, *folders), "") | buckets,
             encrypts_by_default=encrypts,

@@ -93,6 +93,7 @@ def given_request(
 ) -> Request:
     """Return the request of a cleanup. All its directories must exist."""
     variables = Variables(os.environ)
+    variables.export_file()
     given = {"directories": directories, "convert_from": convert_from}
     given = with_options(server, given, variables)
     volumes = named_volumes(given["directories"], variables)

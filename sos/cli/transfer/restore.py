@@ -459,6 +459,8 @@ def _read_master_keys(path: str | None, command: str | None, minio: Variables) -
             fail("SOS_MASTER_KEY_COMMAND and another variable both name master keys: unset one", 2)
         if not (text or command):
             return ""
+    if command:
+        minio.export_file()
     keys, problem, _ = read_key_source(text=text, path=path or "", command=command or "")
     if problem:
         fail(problem, 2)

@@ -32,6 +32,7 @@ from sos.link.disk_waits import WAITS_BYTES, new_waits_memory
 from sos.link.position import PAGE_BYTES, Page, new_page
 from sos.net.local_ports import LocalPorts
 from sos.net.private_socket import PrivateAddress, descriptor_path
+from sos.net.trust import add_authorities
 from sos.node.drives.health import DriveHealth
 from sos.status.drive_types import DriveStatus
 
@@ -166,6 +167,7 @@ def receive(arguments: list[str]) -> Inheritance:
     config = from_plain(document["config"])
     log.set_format(config.log.format, routine=_ROUTINE_DRIVE_EVENTS if config.drive else ())
     anchor_directory(config.node.data)
+    add_authorities(config.authorities)
     position_page, waits_memory = _map_shared(document["position_file"])
     return Inheritance(
         config=config,

@@ -1,6 +1,7 @@
 """Fixtures that return the configuration of `sos minio server` without starting a node."""
 
 import os
+from unittest import mock
 
 import pytest
 from click.testing import CliRunner
@@ -26,7 +27,8 @@ def configure(tmp_path, monkeypatch):
 
     def run(line="server data", **variables):
         environment = {f"MINIO_{name}": text for name, text in (ROOT | variables).items()}
-        result = CliRunner().invoke(sos, f"minio {line}", env=environment, catch_exceptions=False)
+        with mock.patch.dict(os.environ, environment):  # A start applies its environment file.
+            result = CliRunner().invoke(sos, f"minio {line}", catch_exceptions=False)
         assert result.exit_code == 0, result.output
         return from_plain(to_plain(started.pop()))
 

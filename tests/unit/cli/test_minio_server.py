@@ -58,6 +58,43 @@ def test_the_environment_file_overrides_variables_but_not_flags(configure, tmp_p
     assert config.secrets.root_secret_key == "from-a-file"
 
 
+def test_key_command_gets_the_environment_file_without_its_secrets(configure, tmp_path):
+    (tmp_path / "env").write_text(
+        f"SOS_MASTER_KEY_COMMAND=sh -c 'env >{tmp_path}/seen; echo $PRINTED'\n"
+        f"PRINTED={'ab' * 32}\nSOS_CLUSTER_KEY=hidden-cluster-key\nMINIO_ROOT_PASSWORD=hidden-one\n"
+    )
+    assert configure(CONFIG_ENV_FILE="env").secrets.master_key == "ab" * 32
+    assert "hidden" not in (tmp_path / "seen").read_text()
+
+
+@pytest.mark.parametrize("line", ["SSL_CERT_FILE=/ca.pem # ours", "PATH=/opt/bin:$PATH"])
+def test_doubtful_variable_of_another_program_only_warns(configure, tmp_path, line):
+    (tmp_path / "env").write_text(line)
+    (warning,) = configure(CONFIG_ENV_FILE="env").warnings
+    assert f"line 1: the value of {line.partition('=')[0]}" in warning
+
+
+def test_file_with_a_whole_assignment_names_the_kms_key(configure, tmp_path):
+    (tmp_path / "key").write_text(f"MINIO_KMS_SECRET_KEY=app-key:{'A' * 43}=\n")
+    assert configure(KMS_SECRET_KEY_FILE="key").s3.kms_key_names == ("app-key",)
+
+
+def test_only_a_file_in_cas_without_a_certificate_warns(configure, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    authorities = tmp_path / ".minio/certs/CAs"
+    authorities.mkdir(parents=True)
+    certificate, key = make_certificate(authorities)
+    (authorities / ".gitkeep").touch()
+    (authorities / "wide.crt").write_text(certificate.read_text(), encoding="utf-16")
+    for flag in ("", "-S .minio/certs", "--config-dir .minio"):
+        config = configure(f"server data {flag}")
+        assert config.authorities == (certificate.read_text(),)
+        about_key, about_wide = (text for text in config.warnings if "certs" in text.split()[0])
+        assert about_key == f"{key} is ignored: it holds no PEM certificate"
+        assert about_wide.endswith("save the file as UTF-8")
+        assert not any("unused" in text for text in config.warnings)
+
+
 def test_doubtful_environment_file_stops_only_a_new_store(configure, tmp_path, monkeypatch):
     (tmp_path / "env").write_text("MINIO_WORM: on\nMINIO_ROOT_PASSWORD=password # old\n")
     with pytest.raises(ConfigProblems, match=r"(?s)line 1 sets nothing.*line 2.*comment"):
