@@ -120,6 +120,7 @@ from sos.catalog.schema.model import (
     VersionNumber,
     WriteCondition,
 )
+from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.erasure import (
     AbandonFragments,
@@ -789,6 +790,7 @@ history_commands = st.one_of(
         EndMirrorLeases, bucket=st.just("b") | buckets, now_ms=numbers, revokes=st.booleans()
     ),
     st.builds(RunSchedule, bucket=st.just("b") | buckets, now_ms=numbers),
+    st.builds(SkipNumbers, skipped=numbers),
     st.builds(RepairMarks, bucket_id=st.just(2 << 16) | numbers, now_ms=numbers),
     st.builds(
         RecordTime,

@@ -26,6 +26,7 @@ from sos.catalog.rules import (  # noqa: F401
     master_keys,
     multipart,
     node_tls,
+    numbering,
     object,  # noqa: A004
     placement,
     quota,

@@ -277,7 +277,8 @@ def decide_record_conversion(
 ) -> Decision:
     if view.get(CONVERSIONS, command.bucket) is not None:
         return Decision(Done(existed=False))
-    return Decision(Done(), [PutRow(CONVERSIONS, command.bucket, Conversion(position.index))])
+    conversion = Conversion(position.skipped + position.index)
+    return Decision(Done(), [PutRow(CONVERSIONS, command.bucket, conversion)])
 
 
 def _find(

@@ -300,7 +300,7 @@ def decide_complete_upload(
     )
     if (refusal := change.quota_refusal(charged_bytes=assembled.size_bytes)) is not None:
         return Decision(refusal)
-    result = stored(view, bucket, command.key, record)
+    result = stored(view, bucket, command.key, record, position)
     finished = FinishedUpload(
         bucket_id=bucket.bucket_id,
         key=upload.key,

@@ -98,7 +98,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
     placed = change.place(command.key, record)
     if (refusal := change.quota_refusal()) is not None:
         return Decision(refusal)
-    return Decision(stored(view, bucket, command.key, placed), change.writes(naming))
+    return Decision(stored(view, bucket, command.key, placed, position), change.writes(naming))
 
 
 @rule_for(CopyObject)
@@ -149,7 +149,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
     placed = change.place(command.key, record, Cause.COPY)
     if (refusal := change.quota_refusal()) is not None:
         return Decision(refusal)
-    result = stored(view, bucket, command.key, placed)
+    result = stored(view, bucket, command.key, placed, position)
     if source_bucket.versioning is not Versioning.NEVER:
         result = replace(result, source_version=source.version)
     return Decision(result, change.writes(bytes_of_copy.naming))
@@ -312,7 +312,7 @@ def _revise(
         return Decision(changed)
     is_correction = isinstance(command, PutObjectAcl) and command.is_correction
     change.revise(command.key, changed if is_correction else with_client_changes(record, changed))
-    return Decision(stored(view, bucket, command.key, changed), change.writes())
+    return Decision(stored(view, bucket, command.key, changed, position), change.writes())
 
 
 @rule_for(DeleteObject)

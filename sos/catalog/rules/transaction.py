@@ -34,7 +34,7 @@ from sos.catalog.rules.invocation import TRANSIENT_REJECTIONS
 from sos.catalog.rules.master_keys import master_key_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.undo import find_earlier, is_below_marker
-from sos.catalog.rules.versions import BucketChange, as_new_version
+from sos.catalog.rules.versions import BucketChange, as_new_version, skipped_for_undo
 from sos.catalog.rules.view import CatalogView, Decision, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause
@@ -116,6 +116,7 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
     result = Transacted(
         commit_index=position.index,
         version=_new_version(bucket, position),
+        skipped=skipped_for_undo(bucket, position),
         copied_etags=tuple(copied_etags),
         request_digest=command.request_digest,
         dropped_acls=tuple(

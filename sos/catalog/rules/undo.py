@@ -18,8 +18,8 @@ from sos.catalog.rules.conditions import key_allows
 from sos.catalog.rules.history.reads import is_in_window
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.model import BucketRecord, ObjectRecord, Versioning
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.model import BucketRecord, ObjectRecord, Stored, Versioning
+from sos.catalog.schema.results import Rejection, Transacted
 from sos.catalog.schema.snapshots.history_tables import IMAGE_LOG, key_digest
 from sos.catalog.schema.transaction import UndoKey
 
@@ -32,9 +32,10 @@ class EarlierState(NamedTuple):
     window_number: int | None = None
 
 
-def change_id(index: int, epoch: int) -> int:
-    """Return the id of the changes in the log entry ``index``."""
-    return _change_of(Position(index=index, ordinal=0, epoch=epoch).number)
+def change_id(result: Stored | Transacted, epoch: int) -> int:
+    """Return the id of the change that had this result."""
+    position = Position(index=result.commit_index, ordinal=0, epoch=epoch, skipped=result.skipped)
+    return _change_of(result.version or position.number)
 
 
 def find_earlier(

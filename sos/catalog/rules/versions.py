@@ -88,7 +88,16 @@ def lock_refusal(bucket: BucketRecord, lock: ObjectLock | None, now_ms: int) -> 
     return None if has_lock(bucket) else Rejection.BUCKET_WITHOUT_LOCK
 
 
-def stored(view: CatalogView, bucket: BucketRecord, key: str, record: ObjectRecord) -> Stored:
+def skipped_for_undo(bucket: BucketRecord, position: Position) -> int:
+    """Return the field ``skipped`` of a result. Most results omit it, and stay compact."""
+    if bucket.versioning is Versioning.NEVER:
+        return 0 if bucket.history is None else position.skipped
+    return 0 if bucket.versioning is Versioning.ENABLED else position.skipped
+
+
+def stored(
+    view: CatalogView, bucket: BucketRecord, key: str, record: ObjectRecord, position: Position
+) -> Stored:
     """Return the result of a command that made ``record`` the current version of ``key``."""
     expiry = None
     if bucket.configured & _HAS_LIFECYCLE:
@@ -103,6 +112,7 @@ def stored(view: CatalogView, bucket: BucketRecord, key: str, record: ObjectReco
         expiry=expiry,
         encryption_mode=None if record.encryption is None else record.encryption.mode,
         kms_label=None if record.encryption is None else record.encryption.kms_label,
+        skipped=skipped_for_undo(bucket, position),
     )
 
 

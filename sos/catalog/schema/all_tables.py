@@ -95,6 +95,7 @@ The tables are listed below as "name (key): value".
 - ``invocations``, ``invocations_by_expiry`` (fingerprint; expiry time): Results of conditional
   writes and transactions, kept for an hour.
 - ``digests`` (index): The digest chain at the last 64 multiples of 1,024.
+- ``numbering`` (one row): How many numbers were skipped to keep up with the clock.
 - ``cluster_encryption`` (one row): The cluster's default encryption.
 - ``node_tls`` (one row): The number and phase of a key rotation. It exists once TLS is required.
 - ``webhooks``, ``webhook_names`` (name; one row): A webhook; the names of all webhooks.

@@ -21,6 +21,7 @@ from sos.catalog.schema.later_fields import (
 )
 from sos.catalog.schema.layout import decode_versioned
 from sos.catalog.schema.mirroring.mirrors import RecordMirrorContact
+from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.released import wrappers  # noqa: F401 - it completes COMMAND_FORMS
 from sos.catalog.schema.released.commands import COMMAND_FORMS
 from sos.catalog.schema.released.versions import Registry, Version
@@ -106,6 +107,7 @@ COMMAND_REGISTRY: Final[CommandRegistry[Command]] = CommandRegistry(
     Tagged(27, RecordTime, fenced=False),
     Tagged(28, RepairMarks, fenced=False),
     Tagged(29, RecordMirrorContact, fenced=False),
+    Tagged(99, SkipNumbers, fenced=False),
 )
 assert COMMAND_REGISTRY.encoders.keys() == set(get_args(Command)), "a command lacks its tag"
 forbid_later_fields(RaiseLevel)  # Such a field would change the level that the command raises.

@@ -470,6 +470,8 @@ class Stored:
     expiry: Expiry | None = None  # Set by the bucket's lifecycle rules.
     encryption_mode: EncryptionMode | None = None
     kms_label: Annotated[KmsLabel | None, Since(features.LEVEL_TRUSTED_TIME)] = None
+    # ``Position.skipped``, if the change may be undone and ``version`` does not have its number.
+    skipped: Annotated[int, Since(features.LEVEL_SAFE_DEFAULTS)] = 0
 
 
 @value()

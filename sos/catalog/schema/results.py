@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Annotated, NamedTuple
 
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.model import (
     NULL_VERSION,
@@ -194,6 +194,7 @@ class Transacted:
     request_digest: bytes = b""
     # The indexes of the undos that restored an object without the grants that it had.
     dropped_acls: Annotated[tuple[int, ...], Since(LEVEL_TRUSTED_TIME)] = ()
+    skipped: Annotated[int, Since(LEVEL_SAFE_DEFAULTS)] = 0  # As in ``Stored``.
 
 
 @value()

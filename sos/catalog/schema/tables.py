@@ -29,6 +29,7 @@ from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, WebhookNames, WebhookRecord
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import AccountRecord, Manifest, PartRecord, UploadId
+from sos.catalog.schema.numbering import Numbering
 from sos.catalog.schema.records import decode_object, encode_object
 from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass, RetirementRecord
 from sos.catalog.schema.rows import RowCodec, unseal_fields
@@ -157,7 +158,7 @@ LIFECYCLE_SCANS: Final[Table[str, LifecycleProgress]] = declare_table(
 class Conversion:
     """The log ``index`` at which a bucket's conversion from a volume of MinIO was recorded."""
 
-    index: int
+    index: int  # It includes ``Position.skipped``, as the numbers of the converted keys do.
 
 
 # The key is a bucket's name. The row outlives the bucket, which a backup can bring back.
@@ -167,6 +168,10 @@ CONVERSIONS: Final[Table[str, Conversion]] = declare_table(
 # This table has one row from ``LEVEL_TRUSTED_TIME`` on.
 TRUSTED_TIME: Final[Table[None, TrustedTime]] = declare_table(
     0x49, "trusted_time", TrustedTime, lives.BOOKKEEPING, secret=None, tag=85, key=state_key
+)
+# This table has one row once the leader has skipped numbers.
+NUMBERING: Final[Table[None, Numbering]] = declare_table(
+    0x5A, "numbering", Numbering, lives.BOOKKEEPING, secret=None, tag=252, key=state_key
 )
 # This table has a row while SSE-S3 is the default in every bucket.
 CLUSTER_ENCRYPTION: Final[Table[None, ClusterEncryption]] = declare_table(

@@ -25,6 +25,7 @@ from sos.base.features import (
 from sos.base.names.roles import Role
 from sos.base.packing import PackingError
 from sos.catalog.rules import decide
+from sos.catalog.rules.numbering import numbering_of
 from sos.catalog.rules.view import PutAccessKey, ReplaceBlob, SetMasterKeys
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import (
@@ -40,6 +41,7 @@ from sos.catalog.schema.codec import (
 )
 from sos.catalog.schema.commands import Position, ReportHolders
 from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
+from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.schema.security.master_keys import MasterKeyState
@@ -92,6 +94,7 @@ class Batch:
         self._handlers |= HistoryWriter(self._rows).handlers()
         self._dedupe_entries = dedupe_entries
         self._epoch: int | None = None  # The recovery epoch, loaded on first use.
+        self._skipped = numbering_of(self._rows).skipped
         self.loss_index = 0  # The last entry that reported the loss of a listed replica.
         self.has_member_list = False
         self.held_bytes = 0  # An estimate of how much the commit will write.
@@ -146,6 +149,15 @@ class Batch:
         self._advance_chain(index, entry.term)
         return results
 
+    def continue_at(self, index: int) -> None:
+        """Move to ``index`` without log entries, and drop the rows that would have expired."""
+        for old in range(max(self.state.index - self._dedupe_entries, 0), self.state.index + 1):
+            self._forget_requests(old)
+            self._rows.trail.clear()
+        for row_key, _ in list(self._rows.scan_rows(keys.DIGEST, keys.DIGEST)):
+            self._rows.take(row_key)
+        self.state.index = index
+
     def _apply_operations(
         self, index: int, operations: Sequence[tuple[bytes, int, bytes]]
     ) -> list[bytes]:
@@ -187,7 +199,8 @@ class Batch:
         except PackingError:
             return Rejection.UNKNOWN_COMMAND
         epoch = self._recovery_epoch() if self._rows.feature_level >= LEVEL_RECOVERY_EPOCH else 0
-        decision = decide(self._rows, command, Position(index=index, ordinal=ordinal, epoch=epoch))
+        position = Position(index=index, ordinal=ordinal, epoch=epoch, skipped=self._skipped)
+        decision = decide(self._rows, command, position)
         handlers = self._handlers
         for write in decision.writes:
             handlers[type(write)](write)
@@ -195,6 +208,8 @@ class Batch:
         self._rewrapper.note_writes(decision.writes)
         if isinstance(command, ReportHolders) and ReplaceBlob in map(type, decision.writes):
             self.loss_index = index
+        elif type(command) is SkipNumbers:
+            self._skipped = numbering_of(self._rows).skipped
         return decision.result
 
     def _recovery_epoch(self) -> int:

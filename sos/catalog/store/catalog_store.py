@@ -345,6 +345,25 @@ class CatalogStore:
         with self._stop_on_failure():
             self._state = self._growing_map(write_rows)
 
+    def continue_at(self, index: int, boundary: bytes) -> None:
+        """Move to ``index`` as if a snapshot with ``boundary`` had been installed there.
+
+        Only a stopped cluster of one member may do so. Raises: FatalStop, as ``apply`` does.
+        """
+        with self._stop_on_failure():
+            _write_boundary(self._path() / _BOUNDARY_FILE, boundary)
+            sync_path(self._path())
+
+            def write_rows() -> None:
+                batch = self._open_batch()
+                batch.continue_at(index)
+                batch.finish()
+                batch.commit()
+                self._batch = None
+                self._state = batch.state
+
+            self._growing_map(write_rows)
+
     @contextmanager
     def _stop_on_failure(self) -> Iterator[None]:
         """On any failure, abort the transaction and make this store unusable."""

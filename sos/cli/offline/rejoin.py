@@ -21,7 +21,7 @@ from sos.cli.target.directories import cluster_of
 from sos.cli.target.resolver import describe_cluster
 from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.disks.ownership import disown_if_copied
-from sos.cluster.recovery.force_recover import member_list
+from sos.cluster.recovery.force_recover import member_list, renumber_if_alone
 from sos.cluster.recovery.rebuild import declare_moved, rejoin_empty
 from sos.host.storage.disk import OwnerPreservingDisk
 from sos.net.address import parse_address, reachable_address
@@ -55,7 +55,7 @@ def rejoin(
 
     With --moved, all data is kept. Use it after you have moved or copied the directory of a stopped
     node to another disk or machine. This is safe if the node has not run since the copy was made.
-    Do not use it on an older backup.
+    Use it on an older copy only to restore a cluster's only node, or before `sos recover`.
 
     A moved or copied directory uses a blob disk only after --blob-dir or `sos disk add` names it.
 
@@ -119,6 +119,8 @@ def _rejoin_one(
 ) -> None:
     with closing(lock_stopped(disk, directory)):
         blob_dirs = disown_if_copied(disk, directory, ids=SystemIds())
+        if moved:
+            renumber_if_alone(disk, directory, SystemClock(), SystemIds())
     click.echo(declare_moved(disk, directory) if moved else _reset(disk, directory, name, force))
     if blob_dirs:
         flags = " ".join(f"--blob-dir {quote(path)}" for path in blob_dirs)

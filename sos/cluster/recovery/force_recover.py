@@ -24,7 +24,7 @@ from typing import Final
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
 from sos.base.names.node_id import NODE_ID, incarnation_of, name_of
 from sos.base.names.roles import Role
-from sos.base.timing.clock import Clock
+from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import Member, NodeId
@@ -47,6 +47,7 @@ from sos.cluster.recovery.directory_checks import (
     probe_catalog,
 )
 from sos.cluster.recovery.excluded_blobs import count_excluded_blobs
+from sos.cluster.recovery.renumbering import renumber
 from sos.cluster.recovery.salvage import (
     Salvage,
     SalvageMode,
@@ -434,6 +435,17 @@ def survey_directory(disk: Disk, path: str, clock: Clock, *, needs_blobs: bool =
     """Survey a locked directory, which may be a copy. Raises: StartRefused, FatalStop."""
     directory, damage = _own_directory(disk, path, clock, may_be_copy=True)
     return _inspect(disk, path, directory, damage, needs_blobs=needs_blobs)
+
+
+def renumber_if_alone(disk: Disk, path: str, clock: Clock, ids: IdSource) -> None:
+    """Call ``renumber`` if the locked directory is intact, and that of the only member."""
+    try:
+        directory, damage = _own_directory(disk, path, clock, may_be_copy=True)
+        survey = _inspect(disk, path, directory, damage, needs_blobs=False)
+    except StartRefused:
+        return  # The next start reports this, and a recovery begins new numbers anyway.
+    if survey.salvage is None and survey.members.nodes == {survey.node}:
+        renumber(disk, directory, clock, ids)
 
 
 def member_list(

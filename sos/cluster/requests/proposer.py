@@ -73,19 +73,19 @@ class Proposer:
         slowdown: Slowdown,
         lowest_level: Callable[[], int] = lambda: LEVEL_BASE,
         awaits_level_reports: Callable[[], bool] = lambda: False,
-        first_row: Callable[[], Row | None] = lambda: None,
+        first_rows: Callable[[], Sequence[Row]] = tuple,
     ) -> None:
         """``lowest_level`` returns the highest feature level that every member supports.
 
         ``awaits_level_reports`` returns whether a connected member has yet to report its level.
-        ``first_row`` returns an operation that must precede the others in the next entry, if any.
+        ``first_rows`` returns the operations that must precede the others in the next entry.
         """
         self._raft = raft
         self._clock = clock
         self._slowdown = slowdown
         self._lowest_level = lowest_level
         self._may_hear_more = awaits_level_reports
-        self._first_row = first_row
+        self._first_rows = first_rows
         self.level = LEVEL_BASE  # The highest level that this node has proposed.
         # Full disks block commits, so a new entry would only time out with an unknown outcome.
         self.is_blocked_by_full_disks = False
@@ -201,9 +201,8 @@ class Proposer:
             self._in_flight += 1
             self.entries_count += 1
             self.operations_count += len(batch)
-            first_row = None if self._raft.is_recovering else self._first_row()
-            if first_row is not None and self._may_propose(first_row[2]):
-                batch.insert(0, (first_row, _NOBODY))
+            if not self._raft.is_recovering and (rows := self._first_rows()):
+                batch[:0] = [(row, _NOBODY) for row in rows if self._may_propose(row[2])]
             operations = [
                 Operation(request_id=RequestId(request_id), first_index=index, command=command)
                 for (request_id, index, command), _ in batch

@@ -59,6 +59,7 @@ from sos.cluster.peers.state import PeerState
 from sos.cluster.reporting.member_status import member_views
 from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.requests.feed_notifier import FeedNotifier
+from sos.cluster.requests.number_skips import NumberSkips
 from sos.cluster.requests.prefetch import Prefetcher
 from sos.cluster.requests.proposer import CoreProposals, Proposer, Row
 from sos.cluster.requests.read_barrier import Barriers
@@ -259,13 +260,14 @@ def _build_consensus(
         is_test=bool(given.config.test.clock_file),
     )
     trusted_clock.update()  # The gateways must not date a write before they know the time.
+    skips = NumberSkips(store, clock, given.ids)
     proposer = Proposer(
         raft,
         clock=clock,
         slowdown=given.slowdown,
         lowest_level=feature_gate.supported_level,
         awaits_level_reports=feature_gate.awaits_reports,
-        first_row=partial(_first_row, feature_gate, trusted_clock, raft, given.ids),
+        first_rows=partial(_first_rows, feature_gate, trusted_clock, skips, raft, given.ids),
     )
     core_proposals = CoreProposals(
         proposer,
@@ -317,19 +319,25 @@ def _clocks_ms(
     return peers.clocks_ms(members)
 
 
-def _first_row(
-    feature_gate: FeatureGate, trusted_clock: TrustedClock, raft: RaftNode, ids: IdSource
-) -> Row | None:
-    """Return the operation that the leader's next entry must begin with, if any.
+def _first_rows(
+    feature_gate: FeatureGate,
+    trusted_clock: TrustedClock,
+    skips: NumberSkips,
+    raft: RaftNode,
+    ids: IdSource,
+) -> list[Row]:
+    """Return the operations that the leader's next entry must begin with.
 
     A new cluster adopts its level with its first write. If it were stopped before the next
     periodic round, it would otherwise count as upgraded, and keep no trusted time.
     """
     level = feature_gate.level_to_adopt()
     command = trusted_clock.record_for_entry() if level is None else RaiseLevel(level=level)
-    if command is None:
-        return None
-    return ids.random_bytes(ID_BYTES), raft.applied_index, encode_command(command)
+    return [
+        (ids.random_bytes(ID_BYTES), raft.applied_index, encode_command(first))
+        for first in (skips.command_for_entry(raft.term), command)
+        if first is not None
+    ]
 
 
 def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -> Replication:

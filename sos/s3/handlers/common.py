@@ -114,8 +114,11 @@ def change_headers(exchange: Exchange, commit_index: int) -> list[tuple[str, str
     session = exchange.session
     if CHANGE_HEADER not in exchange.head.headers or not session.supports(LEVEL_TRUSTED_TIME):
         return []
+    result = session.last_write
+    if result is None or result.commit_index != commit_index:
+        return []
     epoch = session.peek(lambda view: view.member_list().epoch)
-    return [(CHANGE_HEADER, str(change_id(commit_index, epoch)))]
+    return [(CHANGE_HEADER, str(change_id(result, epoch)))]
 
 
 def rejected(

@@ -158,6 +158,7 @@ class CatalogSession:
         "_authorization",
         "_catalog",
         "_factory",
+        "last_write",
         "lookups",
         "raised_level",
         "served_index",
@@ -169,6 +170,7 @@ class CatalogSession:
         self._authorization = authorization
         self.lookups = factory.catalog.lookups
         self.served_index = 0
+        self.last_write: Stored | Transacted | None = None
         self.raised_level = ""
 
     @property
@@ -262,7 +264,8 @@ class CatalogSession:
             return await self.propose(again, attempt)
         hit("ack.before_send")
         # Only these results carry their log index.
-        self.served_index = result.commit_index if isinstance(result, (Stored, Transacted)) else 0
+        self.last_write = write = result if isinstance(result, (Stored, Transacted)) else None
+        self.served_index = write.commit_index if write else 0
         return result
 
     def supports(self, level: int) -> bool:

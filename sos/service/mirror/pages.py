@@ -119,6 +119,7 @@ class PageReader:
         if record.size_bytes <= RESENT_BYTES_MAX:
             old = view.object_at(self._bucket_id, key, base)
             return old is not None and old.blob == blob
+        # Without the skipped numbers this is too early, which at worst costs the target a request.
         begun = Position(index=first_index_of(blob), ordinal=0, epoch=self._epoch)
         # A write that was in flight at the base began earlier too, but nothing shares its body.
         return begun.number < base and view.is_inline_body_shared(blob)

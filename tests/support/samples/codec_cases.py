@@ -54,6 +54,7 @@ from sos.catalog.schema.model import (
     Window,
     account_number,
 )
+from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.results import MemberReplicas
 from sos.catalog.schema.snapshots.history import RepairMarks
 from sos.catalog.schema.snapshots.history_tables import (
@@ -454,6 +455,7 @@ ALL_COMMANDS |= {
     "record_time": RecordTime(
         time=TrustedTime(trusted_ms=9, revision=2, jumps=(ClockJump(8, -7, 6),)), if_revision=1
     ),
+    "skip_numbers": SkipNumbers(skipped=1 << 40),
     "repair_marks": RepairMarks(bucket_id=2, now_ms=9),
     "record_conversion": RecordConversion(bucket="bucket"),
     "key_with_creator": replace(ALL_COMMANDS["create_sealed_key"], creator="user ann"),

@@ -10,6 +10,7 @@ from sos.catalog.schema import backups, tables
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.feed import change_tables, changes, webhooks
 from sos.catalog.schema.model import StoredHeaders
+from sos.catalog.schema.numbering import Numbering
 from sos.catalog.schema.replicas import drop_tables, erasure, erasure_tables, holder_sets, placement
 from sos.catalog.schema.security import identities, identity_tables
 from sos.catalog.schema.security.encryption_default import ClusterEncryption
@@ -70,6 +71,7 @@ TABLE_ROWS = {
             last=backups.CompletedBackup(finished_ms=4, index=5, size_bytes=6),
         ),
     ),
+    "numbering": (tables.NUMBERING, None, Numbering(skipped=1 << 40, lead=7)),
     "trusted_time": (
         tables.TRUSTED_TIME,
         None,

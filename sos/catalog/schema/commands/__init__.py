@@ -102,6 +102,7 @@ from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveW
 from sos.catalog.schema.mirroring import mirrors
 from sos.catalog.schema.mirroring.mirror_leases import LeaseCommand
 from sos.catalog.schema.model import RequestId
+from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.replicas.drops import DropCommand
 from sos.catalog.schema.replicas.erasure import ErasureCommand
 from sos.catalog.schema.replicas.placement import PlacementCommand, RecordRebalance
@@ -187,6 +188,7 @@ Command = (
     | ReportHolders
     | RaiseGcWatermark
     | RaiseLevel
+    | SkipNumbers
     | RequireTls
     | AdvanceKeyRotation
     | BeginHold
@@ -256,8 +258,9 @@ class Position:
     # The epoch of the last `sos recover`. A recovery can lose entries and reuse their indexes, and
     # the epoch keeps it from reusing their numbers.
     epoch: int = 0
+    skipped: int = 0  # ``Numbering.skipped``.
 
     @property
     def number(self) -> int:
-        """A unique number that ascends in log order. It fits 63 bits for 2 ** 46 entries."""
-        return (min(self.epoch, 1 << 46) + self.index) << 16 | self.ordinal
+        """A unique number that ascends in log order. It fits 63 bits for 2 ** 45 entries."""
+        return (min(self.epoch, 1 << 46) + self.skipped + self.index) << 16 | self.ordinal

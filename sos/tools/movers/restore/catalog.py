@@ -38,11 +38,12 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     PartRecord,
 )
+from sos.catalog.schema.numbering import Numbering
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.catalog.schema.security.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS
 from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
-from sos.catalog.schema.tables import LIFECYCLE_PAUSES, PLACEMENT, WHOLE_CLUSTER
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, NUMBERING, PLACEMENT, WHOLE_CLUSTER
 from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
 from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.row_reader import RowReader
@@ -88,6 +89,8 @@ class NewCluster:
     level: int
     member: Member
     old_policy: PlacementPolicy  # The backup's policy, which a single member cannot satisfy.
+    old_epoch: int
+    gap: int  # How far the new index is beyond the old index and epoch.
 
 
 async def plan_cluster(
@@ -122,6 +125,8 @@ async def plan_cluster(
     return NewCluster(
         member=member,
         old_policy=old_policy,
+        old_epoch=last - state.index,
+        gap=index - last,
         formation=replace(formation, cluster_id=cluster_id, members=(founder,)),
         state=replace(
             state,
@@ -188,6 +193,13 @@ def complete_catalog(
         rows.set_replica_counters(member.node, (index, 0, 0, 0))
         pause = LifecyclePause(reason=PauseReason.RESTORE, since_ms=now_ms)
         rows.replace(LIFECYCLE_PAUSES.row_key(WHOLE_CLUSTER), LIFECYCLE_PAUSES.encode(pause))
+        if (old := rows.get(NUMBERING, None)) is not None:
+            # With the gap, the numbers would be ahead of the clock, which then could not order the
+            # ids of two restores.
+            new = Numbering(
+                skipped=max(old.skipped - cluster.gap, 0), lead=old.lead + cluster.old_epoch
+            )
+            rows.replace(NUMBERING.row_key(None), NUMBERING.encode(new))
         for mirror in mirrors(rows):  # A running mirror would overwrite the restored objects.
             paused = replace(mirror, is_paused=True)
             rows.replace(MIRRORS.row_key(mirror.bucket), MIRRORS.encode(paused))
