@@ -7,16 +7,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterable, Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
 from sos.base.concurrency import Batcher, task_group
-from sos.service.ingest.messages import NewVersion, Outcome
+from sos.service.ingest.messages import ImportedVersion, NewVersion, Outcome
+from sos.shared.origins import origin_of
 from sos.tools.transfer.ingest_client import Body, IngestClient
 
 # Keys in progress. Most wait for their batch, each with a body of up to ``WHOLE_BYTES_MAX``.
 _KEYS_MAX: Final = 256
+# The origins of the delete markers with which an import and a restore withhold a key.
+WITHHELD_BY_IMPORT: Final = origin_of("withheld")
+WITHHELD_BY_RESTORE: Final = origin_of("withheld", is_restored=True)
 
 
 class Result(Enum):
@@ -24,6 +28,7 @@ class Result(Enum):
 
     STORED = auto()
     SKIPPED = auto()  # It will never be copied, so the newer versions are copied without it.
+    GONE = auto()  # The source no longer has it.
     FAILED = auto()  # Another run may copy it.
     HELD_BACK = auto()  # It was not tried, because an older version has failed.
 
@@ -37,6 +42,8 @@ class VersionChain:
 
     current: bytes | None = None  # The origin of the key's current version in the cluster.
     has_failed: bool = False
+    # The delete markers with which earlier runs withheld the key.
+    markers: list[ImportedVersion] = field(default_factory=list)
 
     async def append(
         self, origin: bytes, copy: Callable[[bytes | None], Awaitable[Result]]
@@ -93,6 +100,29 @@ class VersionCopier:
             return await self._batcher.submit((version, body))
         (outcome,) = await self._send([(version, body)])
         return outcome
+
+    async def withhold(self, key: str, chain: VersionChain, origin: bytes, since_ms: int) -> bool:
+        """Put a delete marker on a key that lacks its newest version. Return whether it has one.
+
+        Clients would otherwise take an older version for the current one. Unlike a deletion of the
+        older versions, the marker loses nothing, and object lock permits it.
+        """
+        if chain.current == origin:
+            return True
+        marker = NewVersion(
+            key=key,
+            origin=origin,
+            follows=chain.current,
+            modified_ms=since_ms,
+            is_null=False,
+            is_marker=True,
+        )
+        return (await self.store(marker, b"")).is_ok
+
+    async def release(self, chain: VersionChain) -> None:
+        """Delete the markers of ``withhold``, once the key has its newest version."""
+        if chain.markers:
+            await self._ingest.delete(self._bucket, chain.markers)
 
     async def _send(self, versions: list[tuple[NewVersion, Body]]) -> list[Outcome]:
         outcomes = await self._ingest.store(self._bucket, versions)

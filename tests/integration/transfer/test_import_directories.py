@@ -364,10 +364,40 @@ def test_the_report_says_what_clients_will_miss(node, s3, tmp_path):
 
     report = import_from(node, drive, "missed", "--skip-unreadable")
 
-    assert bodies(s3, "missed") == {"replaced": b"older"}
-    stale = [one["key"] for one in report["problems"] if "an older version" in one["message"]]
-    assert stale == ["replaced"]
+    assert bodies(s3, "missed") == {}
+    assert "1 key ('replaced') with a delete marker" in str(report["notes"])
     assert "multipart uploads" in str(report["notes"])
+
+
+def test_a_key_is_withheld_until_its_newest_version_is_copied(node, s3, tmp_path):
+    large = content(MIB // 2)
+    histories = {"last": [b"older", large], "middle": [b"older", large, b"newest"]}
+
+    def fill(store):
+        old = store.client()
+        versioned_bucket(old, "withheld")
+        for key, history in histories.items():
+            for body in history:
+                old.put_object(Bucket="withheld", Key=key, Body=body)
+
+    (drive,) = make_volume(tmp_path, fill=fill).drives
+    parts = {part: part.read_bytes() for part in drive.glob("withheld/*/*/part.1")}
+    for part in parts:
+        flip_byte(part)
+
+    for flags in ((), ("--delete",)):
+        assert run_import(node, str(drive), {}, *flags).returncode == 1
+        assert bodies(s3, "withheld") == {}
+        listed = s3.list_object_versions(Bucket="withheld")
+        assert (len(listed["Versions"]), len(listed["DeleteMarkers"])) == (2, 2)
+
+    for part, intact in parts.items():
+        part.write_bytes(intact)
+    for flags in ((), ("--verify", "--deep")):
+        done = run_import(node, str(drive), {}, *flags)
+        assert done.returncode == 0, done.stdout
+    assert bodies(s3, "withheld") == {"last": large, "middle": b"newest"}
+    assert "DeleteMarkers" not in s3.list_object_versions(Bucket="withheld")
 
 
 def test_a_converted_volume_is_never_reported_as_complete(node, s3, tmp_path):

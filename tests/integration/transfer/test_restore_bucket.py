@@ -152,6 +152,7 @@ def test_damaged_version_holds_back_newer_ones_unless_it_is_skipped(site, tmp_pa
     omitted = sos_json(*words, code=1)["omitted"]
     assert {row["key"] for row in omitted if row["is_damaged"]} == {"big", "doc"}
     assert "big" not in versions(site.s3, "rest")
+    assert error_code(site.s3.get_object, Bucket="rest", Key="doc") == "NoSuchKey"
     run_json(site.node, "bucket", "quota", "rest", "--objects", "100")
 
     assert len(sos_json(*words, "--skip-damaged")["omitted"]) == 2
@@ -161,19 +162,21 @@ def test_damaged_version_holds_back_newer_ones_unless_it_is_skipped(site, tmp_pa
     assert versions(site.s3, "rest", with_ids=False) == expected
 
 
-def test_key_whose_newest_version_is_damaged_is_reported_as_gone_back(site, tmp_path):
+def test_key_whose_newest_version_is_damaged_is_withheld_until_a_later_restore(site, tmp_path):
     backup = damaged_copy(site.backup, tmp_path / "damaged", site.versions["big"][0]["body"])
     words = command(site, "data", "older", "--skip-damaged", backup=backup)
 
     omitted = sos_json(*words)["omitted"]
 
-    assert {row["key"]: row["has_gone_back"] for row in omitted} == {"big": True, "copy": False}
-    assert site.s3.get_object(Bucket="older", Key="big")["Body"].read() == LARGE
+    assert {row["key"]: row["has_gone_back"] for row in omitted} == {"big": False, "copy": False}
+    assert error_code(site.s3.get_object, Bucket="older", Key="big") == "NoSuchKey"
     run_json(site.node, "bucket", "quota", "older", "--objects", "100")
     text = sos(*words).stdout
-    assert text.count("the key has gone back") == 1
+    assert text.count("a delete marker hides") == 1
     assert "Lifecycle rules are paused" in text
     assert "--missing" in text, "the versions that were already there are not read"
+    assert not sos_json(*command(site, "data", "older"))["omitted"]
+    assert versions(site.s3, "older", with_ids=False) == site.versions
 
 
 @pytest.mark.parametrize("more", [("missing", "new"), ("data", "new", "--prefix", "nothing")])

@@ -68,7 +68,7 @@ def unaccepted_losses(request: Request, findings: Findings) -> Iterator[str]:
             f"The data has {format_count(data_count, 'item')} that SOS cannot carry, as listed "
             "above. Apply the remedies, or serve without these items and any lost settings with "
             "--accept-loss (SOS_ACCEPT_LOSS=true). A key that loses its newest version then "
-            "serves an older one. MinIO's files of these items stay, also after a cleanup."
+            "gets a delete marker. MinIO's files of these items stay, also after a cleanup."
         )
 
 

@@ -366,7 +366,7 @@ class BucketImport:
                 steps += 1
                 if steps % _STEPS_PER_YIELD == 0:
                     await asyncio.sleep(0)  # Lets Ctrl-C through.
-            if count > count_before:
+            if count > count_before or key in inventory.withheld:
                 inventory.add_pending(key)
         return count, size_bytes
 

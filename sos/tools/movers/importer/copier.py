@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import nullcontext
 from functools import partial
@@ -12,6 +11,7 @@ from typing import Final
 
 from sos.base import failpoints
 from sos.base.errors import SosError
+from sos.catalog.schema.model import Versioning
 from sos.s3.errors import S3Error
 from sos.service.ingest.messages import (
     WHOLE_BYTES_MAX,
@@ -37,7 +37,12 @@ from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_client import Download
 from sos.tools.transfer.s3_replies import S3ClientError, S3Refused
-from sos.tools.transfer.version_copier import Result, VersionChain, VersionCopier
+from sos.tools.transfer.version_copier import (
+    WITHHELD_BY_IMPORT,
+    Result,
+    VersionChain,
+    VersionCopier,
+)
 
 _BATCHES_MAX: Final = 2
 _STREAMS_MAX: Final = 8
@@ -94,6 +99,7 @@ class VersionImport:
         self._copier = VersionCopier(ingest, source.name, lambda: failpoints.hit("import.stored"))
         self._outages = 0
         self._gone = Sample()
+        self._withheld = Sample()
 
     async def run(self) -> None:
         """Raises: SourceDown, SosError without a master key, and the ingest client's errors."""
@@ -101,6 +107,11 @@ class VersionImport:
         if self._gone.count:
             gone = self._gone.describe("version")
             self._report.note(f"during the run, the source deleted or overwrote {gone}")
+        if self._withheld.count:
+            self._report.note(
+                f"SOS hides the older versions of {self._withheld.describe('key')} with a delete "
+                "marker, until an import copies the newest version"
+            )
 
     async def _pending_keys(self) -> AsyncIterator[str]:
         for key in self._inventory.pending_keys():
@@ -108,21 +119,38 @@ class VersionImport:
 
     async def _copy_key(self, key: str) -> None:
         chain = VersionChain(self._inventory.current_origin(key))
+        chain.markers = self._inventory.withheld.get(key, [])
+        lacking = None  # The newest version so far, if SOS lacks it.
         for step in self._inventory.history(key):
             version = step.version
+            result = Result.STORED if step.state is State.PRESENT else Result.FAILED
             if step.state is State.MISSING and not self._dry_run:
                 result = await chain.append(version.origin, partial(self._copy, version))
                 if result is Result.HELD_BACK:
                     self._problem(Kind.ORDER, version, "an older version must be copied first")
                     self._meter.advance(version.size_bytes)
+                self._meter.advance(count=1)
             elif step.state is State.MISSING and version.is_archived:
                 await self._check_restored(version)
+                self._meter.advance(count=1)
             elif self._revises and not version.is_marker and (copy := step.copy):
                 await self._revise(version, copy)
-            else:
-                continue
-            self._meter.advance(count=1)
+                self._meter.advance(count=1)
+            if result is not Result.GONE:
+                lacking = None if result is Result.STORED else version
         self.is_complete &= not chain.has_failed
+        if not self._dry_run:
+            await (self._withhold(lacking, chain) if lacking else self._copier.release(chain))
+
+    async def _withhold(self, newest: SourceVersion, chain: VersionChain) -> None:
+        """Hide the imported versions of a key, because SOS lacks the ``newest`` one."""
+        # A bucket without versioning has no markers, and keeps the copy of an earlier run.
+        if chain.current is None or self._source.settings.versioning is Versioning.NEVER:
+            return
+        if await self._copier.withhold(newest.key, chain, WITHHELD_BY_IMPORT, newest.modified_ms):
+            self._withheld.add(newest.key)
+        else:
+            self._problem(Kind.REFUSED, newest, "SOS lacks it, and could not hide older versions")
 
     async def _copy(self, version: SourceVersion, follows: bytes | None) -> Result:
         try:
@@ -135,7 +163,7 @@ class VersionImport:
                     return Result.FAILED
                 is_permanent = isinstance(error, S3Refused) and error.code in _PERMANENT_CODES
                 return Result.SKIPPED if is_permanent else self._if_unreadable
-            return Result.SKIPPED
+            return Result.GONE
         self._outages = 0
         if outcome.status is Status.NO_MASTER_KEY:  # The other versions would fail too.
             raise SosError(
@@ -143,7 +171,7 @@ class VersionImport:
             )
         if outcome.status is Status.BODY_FAILED and await self._is_gone(version):
             self._gone.add(version.key)
-            return Result.SKIPPED
+            return Result.GONE
         if not outcome.is_ok:
             self._problem(kind_of(outcome), version, outcome.reason)
             if kind_of(outcome) is Kind.UNREADABLE:
@@ -315,13 +343,6 @@ class VersionImport:
         async with self._requests:
             return await self._source.is_gone(version)
 
-    def _hides_older(self, version: SourceVersion) -> bool:
-        """Whether SOS lacks this newest version, and the one before it is an object."""
-        steps = deque(self._inventory.history(version.key), maxlen=2)
-        return len(steps) == 2 and steps[1].copy is None and not steps[0].version.is_marker
-
     def _problem(self, kind: Kind, version: SourceVersion, message: str) -> None:
-        if kind is Kind.UNREADABLE and version.is_latest and self._hides_older(version):
-            message += "; without it, an older version becomes the current one in SOS"
         self._report.problem(kind, message, version.key, version.version_id)
         self._inventory.mark_reported(version.key, version.version_id)

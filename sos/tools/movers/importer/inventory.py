@@ -23,6 +23,7 @@ from sos.service.ingest.messages import (
 )
 from sos.tools.movers.importer.listing import SourceVersion
 from sos.tools.movers.importer.pairs import Pairs
+from sos.tools.transfer.version_copier import WITHHELD_BY_IMPORT
 
 # A lower ``position`` is a newer version of its key.
 _SCHEMA: Final = """
@@ -74,9 +75,10 @@ _CURRENT: Final = "SELECT origin, is_marker FROM target WHERE key = ? ORDER BY p
 _TARGET_KEYS: Final = "SELECT DISTINCT key FROM target ORDER BY key"
 # Selects the versions of one key that `--delete` removes: those that an import has stored, and that
 # neither the source's listing nor its confirmation shows. A version that a client wrote has no
-# origin, and is never selected. There are two more exceptions:
+# origin, and is never selected. There are three more exceptions:
 # - The report names the whole key, because its versions at the source could not be listed.
 # - The source has overwritten its null version. The new copy then replaces the old copy.
+# - The version is a marker that withholds a key of the source. The copier deletes that marker.
 _SURPLUS: Final = """
 SELECT version, origin FROM target t INDEXED BY target_by_key
 WHERE key = ?1 AND origin IS NOT NULL
@@ -84,6 +86,7 @@ WHERE key = ?1 AND origin IS NOT NULL
     AND origin NOT IN (SELECT origin FROM confirmed WHERE key = ?1)
     AND NOT EXISTS (SELECT 1 FROM reported WHERE key = ?1 AND version_id = '')
     AND NOT (version = 0 AND EXISTS (SELECT 1 FROM source WHERE key = ?1 AND version_id = ?2))
+    AND NOT (origin = ?3 AND EXISTS (SELECT 1 FROM source WHERE key = ?1))
 ORDER BY position DESC
 """
 
@@ -118,6 +121,7 @@ class Inventory:
         self.has_client_objects = False
         self.has_imported_objects = False
         self.has_public_acls = False  # Among the imported versions.
+        self.withheld: dict[str, list[ImportedVersion]] = {}  # The withholding markers, by key.
 
     def close(self) -> None:
         self._database.close()
@@ -139,6 +143,9 @@ class Inventory:
         self.has_client_objects |= origin is None and not listed.is_marker
         self.has_imported_objects |= origin is not None
         self.has_public_acls |= origin is not None and is_public(listed.acl)
+        if origin == WITHHELD_BY_IMPORT:
+            marker = ImportedVersion(key=listed.key, version=listed.version, origin=origin)
+            self.withheld.setdefault(listed.key, []).append(marker)
         content = (listed.is_marker, listed.etag, listed.size_bytes, listed.modified_ms)
         self._database.execute(
             "INSERT INTO target VALUES (?, ?, ?, ?, ?, ?, ?, ?, NULL)",
@@ -250,7 +257,7 @@ class Inventory:
 
     def surplus(self, key: str) -> Iterator[ImportedVersion]:
         """Yield the imported versions of a key that the source no longer lists, oldest first."""
-        for version, origin in self._database.execute(_SURPLUS, (key, NULL_ID)):
+        for version, origin in self._database.execute(_SURPLUS, (key, NULL_ID, WITHHELD_BY_IMPORT)):
             yield ImportedVersion(key=key, version=version, origin=origin)
 
     def confirm(self, version: SourceVersion) -> None:

@@ -23,7 +23,13 @@ from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.security.encryption import body_size
 from sos.catalog.store.row_reader import RowReader
 from sos.s3.protection.comparison import lacking_restriction
-from sos.service.ingest.messages import WHOLE_BYTES_MAX, ListedVersion, NewVersion, Status
+from sos.service.ingest.messages import (
+    WHOLE_BYTES_MAX,
+    ImportedVersion,
+    ListedVersion,
+    NewVersion,
+    Status,
+)
 from sos.service.ingest.records import version_of
 from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.shared.origins import origin_of
@@ -46,7 +52,12 @@ from sos.tools.movers.restore.staging import (
 )
 from sos.tools.transfer.ingest_client import Body, IngestClient
 from sos.tools.transfer.meter import Meter
-from sos.tools.transfer.version_copier import Result, VersionChain, VersionCopier
+from sos.tools.transfer.version_copier import (
+    WITHHELD_BY_RESTORE,
+    Result,
+    VersionChain,
+    VersionCopier,
+)
 
 _BATCHES_MAX: Final = 4
 _STREAMS_MAX: Final = 4
@@ -55,6 +66,7 @@ _READS_MAX: Final = 4
 _READ_BODIES_MAX: Final = 64
 _READ_AHEAD_BYTES: Final = 64 * KIB  # Within the history of one key.
 _OCCUPIED: Final = "the key has a newer or different version, which was left alone"
+_WITHHELD: Final = "; a delete marker hides the older versions until this one is restored"
 _HELD_BACK: Final = "an older version of the key was not restored"
 
 
@@ -71,6 +83,7 @@ class _Key:
     chain: VersionChain
     done_count: int = 0  # The number of its oldest versions that need no storing.
     is_occupied: bool = False  # A client wrote the key during the restore.
+    lacking: Omission | None = None  # Why the newest version was not stored on older ones.
 
 
 class VersionRestore:
@@ -140,7 +153,7 @@ class VersionRestore:
             key = _Key(name=name, current=current, chain=VersionChain())
             if listed := [version async for version in cursor.versions_of(name)]:
                 await self._compare(key, listed)
-            if key.done_count <= current.older:
+            if key.done_count <= current.older or key.chain.markers:
                 yield key
 
     async def _compare(self, key: _Key, listed: list[ListedVersion]) -> None:
@@ -149,6 +162,16 @@ class VersionRestore:
         If no restore of this bucket stored that current version, the loop covers all versions, and
         none of them is copied.
         """
+        if listed[0].origin == WITHHELD_BY_RESTORE:
+            key.chain.current = WITHHELD_BY_RESTORE
+        key.chain.markers = [
+            ImportedVersion(key=key.name, version=version.version, origin=WITHHELD_BY_RESTORE)
+            for version in listed
+            if version.origin == WITHHELD_BY_RESTORE
+        ]
+        listed = [version for version in listed if version.origin != WITHHELD_BY_RESTORE]
+        if not listed:
+            return
         present = {version.origin or _likeness(version): version for version in listed}
         for record in self._history(key):
             key.done_count += 1
@@ -161,7 +184,7 @@ class VersionRestore:
             else:
                 self._omit(key, record, _OCCUPIED)
             if origin == listed[0].origin:
-                key.chain.current = origin
+                key.chain.current = key.chain.current or origin
                 return
 
     def _history(self, key: _Key) -> Iterator[ObjectRecord]:
@@ -182,6 +205,15 @@ class VersionRestore:
                 copy = partial(self._copy, key, record, await body)
                 if await key.chain.append(self._origin(record), copy) is Result.HELD_BACK:
                     self._omit(key, record, _HELD_BACK)
+        if (lacking := key.lacking) is None:
+            if key.chain.current is not None:
+                await self._copier.release(key.chain)
+        elif await self._copier.withhold(
+            key.name, key.chain, WITHHELD_BY_RESTORE, key.current.modified_ms
+        ):
+            self._on_omission(replace(lacking, reason=lacking.reason + _WITHHELD))
+        else:
+            self._on_omission(replace(lacking, has_gone_back=True))
 
     async def _copy(
         self, key: _Key, record: ObjectRecord, body: Body | None, follows: bytes | None
@@ -247,8 +279,10 @@ class VersionRestore:
     def _omit(self, key: _Key, record: ObjectRecord, reason: str) -> None:
         secret = self._formation.token_secret
         omission = omitted_version(secret, self._source.name, key.name, record, reason)
-        shows_older = key.chain.current is not None and not key.is_occupied
-        self._on_omission(replace(omission, has_gone_back=record is key.current and shows_older))
+        if record is key.current and key.chain.current is not None and not key.is_occupied:
+            key.lacking = omission
+        else:
+            self._on_omission(omission)
         self._meter.add_total(-record.size_bytes, -1)
 
     # --- bodies -----------------------------------------------------------------------------------
