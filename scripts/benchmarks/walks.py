@@ -300,7 +300,7 @@ class Walks:
                     sampled = count * (done / total - first_share)
                     self._meter.end(f"{name}, bodies (sampled)", sampled)
                     return
-            if process.wait():
+            if process.wait() not in (0, 3):  # One drive alone is no complete copy.
                 raise RequestFailed(f"the {name} failed: {''.join(last_lines)}")
         if first_share is None:
             self._meter.end(name, count)

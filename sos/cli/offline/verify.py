@@ -19,6 +19,7 @@ from sos.tools.checkers.verify.findings import Finding, Progress
 from sos.tools.checkers.verify.supply import count_unavailable
 
 _MIB = 1024 * 1024
+_EXIT_INCOMPLETE = 3
 _ADVICE = (
     "delete nothing, and start the node: it repairs itself from its peers or prints the next "
     "step; then run `sos scrub --now`"
@@ -34,9 +35,9 @@ def verify(directories: tuple[str, ...], as_json: bool) -> None:
     Prints one line for each finding. The exit code is 1 if something is damaged, and 2 if a
     directory cannot be checked.
 
-    The command also counts the blobs that the directory alone cannot supply, as with erasure
-    coding. That is no damage. Several directories or drives of one store, such as '/mnt/d{1...4}',
-    are counted together.
+    The exit code is 3 if the directory is intact but no complete copy of the store: it cannot
+    supply some blobs alone, as with erasure coding. Several directories or drives of one store,
+    such as '/mnt/d{1...4}', are counted together.
     """
     paths = list(dict.fromkeys(store_of(str(Path(path))) for path in expand_paths(directories)))
     console = Console(stderr=as_json, width=None if Console().is_terminal else 140)
@@ -73,6 +74,8 @@ def verify(directories: tuple[str, ...], as_json: bool) -> None:
         fail("; ".join(errors), EXIT_USAGE)
     if not is_clean:
         raise SystemExit(1)
+    if unavailable:
+        raise SystemExit(_EXIT_INCOMPLETE)
 
 
 def _verify_one(

@@ -145,7 +145,7 @@ def test_copied_drives_are_verified_accepted_and_recovered_together(tmp_path):
         return done.returncode, json.loads(done.stdout)["unavailable_blobs"]
 
     assert "alone cannot supply 1 of" in machine.sos("verify", copies[0]).stdout
-    assert [verify(copies[0]), verify(*copies[:2]), verify(everything)] == [(0, 1), (0, 0), (0, 0)]
+    assert [verify(copies[0]), verify(*copies[:2]), verify(everything)] == [(3, 1), (0, 0), (0, 0)]
     assert verify(copies[0], tmp_path / "absent") == (2, 1)
     large_files(tmp_path / "d2")[0].write_bytes(b"corrupt")
     assert verify(tmp_path / "d1", tmp_path / "d2") == (1, 1)

@@ -382,7 +382,7 @@ def test_only_survivor_reports_the_encoded_blobs_as_lost_and_restores_them(clust
     parity = fragment_files(cluster, "odd")[2]
     for one in cluster.nodes:
         cluster.stop_node(one, deadline_s=WAIT_S)
-    assert run("verify", node.data).returncode == 0
+    assert run("verify", node.data).returncode == 3  # It is intact, but has only fragments.
     flip_bit(parity)
     done = run("verify", node.data)
     assert done.returncode != 0

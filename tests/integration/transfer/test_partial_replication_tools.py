@@ -46,12 +46,12 @@ def test_tools_work_with_two_replicas_on_three_nodes(tmp_path):
             cluster.stop_node(one)
 
         verified = sos("verify", node.data)
-        assert verified.returncode == 0, verified.stdout
 
         elsewhere = sum(
             not any(holder.startswith(f"{node.name}@") for holder in record.holders)
             for record in referenced_blobs(node)
         )
+        assert verified.returncode == (3 if elsewhere else 0), verified.stdout
         recovered = sos("recover", node.data, "--only", node.name, "--yes")
         assert f"the bytes of {elsewhere} objects" in recovered.stdout + recovered.stderr
         cluster.start_node(node)
@@ -89,7 +89,7 @@ def test_backup_during_a_rebalancing_restores_every_object(tmp_path):
         back_up(emptiest, tmp_path / "settled")
         cluster.stop_node(emptiest)
         verified = sos("verify", emptiest.data)
-        assert verified.returncode == 0, verified.stdout
+        assert verified.returncode == 3, verified.stdout
 
     _check_restore(tmp_path / "backup", tmp_path / "new")
     checked = sos("backup", "verify", tmp_path / "settled")

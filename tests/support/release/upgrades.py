@@ -1,5 +1,6 @@
 """Starts clusters of earlier releases, upgrades their nodes, and mirrors between releases."""
 
+import json
 from contextlib import ExitStack, chdir, contextmanager
 from types import SimpleNamespace
 
@@ -39,7 +40,9 @@ def stop_and_verify(cluster):
     for node in cluster.nodes:
         stop(cluster, node)
     for node in cluster.nodes:
-        assert backups.succeed("verify", node.data)["clean"]
+        done = backups.run("verify", node.data, "--json")
+        report = json.loads(done.stdout)
+        assert (report["clean"], done.returncode) == (True, 3 if report["unavailable_blobs"] else 0)
 
 
 def start_upgraded(cluster, node):
