@@ -63,6 +63,7 @@ def test_new_cluster_stores_no_secret_and_starts_only_with_its_key(tmp_path):
         root = rotate(node, f"--data {node.data}")
         cluster.stop_node(node)
         assert run_process(["verify", str(node.data)]).returncode == 0
+        assert "cluster.level.raised" not in node.log_path.read_text()
 
         node.environment["SOS_MASTER_KEY"] = NEW_KEY
         assert f"needs master key {OLD_ID}, but this node has only" in refused_start(cluster, node)
