@@ -42,7 +42,8 @@ _UNKNOWN_SIGNER: Final = (
 )
 _UNKNOWN_KEY: Final = "the key, its secret or its token is wrong, or it is disabled or has expired"
 _NO_READ_CREDENTIAL: Final = (
-    "this node runs with --admin-auth all: send its admin token as `Authorization: Bearer TOKEN`, "
+    "a credential is needed under --admin-auth all, for may-stop, and to read a loopback port "
+    "under another name than localhost: send the admin token as `Authorization: Bearer TOKEN`, "
     "or sign the request with the root secret key, an administrator's key or the cluster key"
 )
 _OLDER_CLIENT: Final = (
@@ -121,7 +122,7 @@ class Forbidden(NotAuthenticated):
 
 
 class Unauthorized(NotAuthenticated):
-    """A read of the node's state has no valid credential under ``--admin-auth all``."""
+    """A read of the node's state lacks the valid credential that it needs."""
 
     status = 401
 

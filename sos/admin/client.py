@@ -75,7 +75,7 @@ class AdminUnavailable(AdminRefused):
 
 
 class CredentialRefused(AdminRefused):
-    """The node runs with ``--admin-auth all``, and accepted none of the endpoint's credentials."""
+    """The node requires a credential for a read, and accepted none that the endpoint has."""
 
 
 class OwnKeyRefused(AdminRefused, CredentialMissing):
@@ -220,7 +220,7 @@ def send_request(
             refusal = f"it does not accept {endpoint.signer_origin}"
             problem = f"{problem}, and {refusal}" if endpoint.token else refusal
     raise CredentialRefused(
-        f"the node at {address} runs with --admin-auth all, and {problem}: {_CREDENTIAL_ADVICE}"
+        f"the node at {address} requires a credential, and {problem}: {_CREDENTIAL_ADVICE}"
     )
 
 

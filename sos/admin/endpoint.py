@@ -25,7 +25,7 @@ class AdminEndpoint(Address):
     """The address of an admin port, with what a client needs to use it.
 
     Clients also accept a bare ``Address``, which means plain HTTP without credentials. ``token``
-    and ``secrets`` are used only if a node with ``--admin-auth all`` asks for a credential.
+    and ``secrets`` are used only if a node asks for a credential on a public route.
     """
 
     tls: ssl.SSLContext | None = None

@@ -66,6 +66,7 @@ class HttpServer:
         listener: socket.socket,
         immediate: Collection[str] = (),
         coalesced: Collection[str] = (),
+        needs_credential: Callable[[Request], bool] = lambda _: False,
         open_console: Callable[[], ConsoleApp] | None = None,
         bulk_socket: PrivateAddress | None = None,
         certificate: Certificate | None = None,
@@ -76,6 +77,7 @@ class HttpServer:
         self._handler = handler
         self._listener = listener
         self._immediate = immediate
+        self._needs_credential = needs_credential
         self._open_console = open_console
         self._bulk_socket = bulk_socket
         self._certificate = certificate
@@ -219,7 +221,8 @@ class HttpServer:
                 await self._rate_limit.wait()
 
     def _is_coalesced(self, request: Request) -> bool:
-        return request.method in READ_METHODS and request.path in self._path_limits
+        is_shared = request.method in READ_METHODS and request.path in self._path_limits
+        return is_shared and not self._needs_credential(request)  # The core must see each one.
 
     async def _share(self, request: Request) -> Response:
         """Return the next response for the request's path. Raises: ConnectionError."""

@@ -13,7 +13,7 @@ from sos.base.values import value
 JsonObject = dict[str, Any]
 
 READ_METHODS: Final = ("GET", "HEAD")
-CREDENTIAL_FIELD: Final = "needs_credential"  # marks the 401 of `--admin-auth all`
+CREDENTIAL_FIELD: Final = "needs_credential"  # marks the 401 of a public route
 NOTICES_FIELD: Final = "notices"  # in a reply: texts that say why a change has no effect
 ROOT_ACCOUNT: Final = "root"  # the account that every cluster has from its formation
 ACCESS_LEVELS: Final = ("read", "write", "admin")

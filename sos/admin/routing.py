@@ -130,7 +130,7 @@ class Scheduling(enum.Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PublicRoute:
-    """A route that needs no credential, unless it reveals state and ``--admin-auth`` is `all`."""
+    """A route that needs no credential, unless it reveals state and ``OpenReads`` asks for one."""
 
     handler: PublicHandler
     scheduling: Scheduling = Scheduling.RATE_LIMITED
@@ -214,12 +214,8 @@ class RouteTable:
     def public_paths(self, scheduling: Scheduling) -> list[str]:
         return [path for path, route in self._public.items() if route.scheduling is scheduling]
 
-    def state_paths(self) -> set[str]:
-        """The public paths that ``--admin-auth all`` protects."""
-        return {path for path, route in self._public.items() if route.reveals_state}
-
     def reveals_state(self, path: str) -> bool:
-        """Whether ``path`` is one of ``state_paths``, which may end in a name."""
+        """Whether ``path`` is that of a public route that ``--admin-auth all`` protects."""
         route = self.find("GET", path)
         return isinstance(route, PublicRoute) and route.reveals_state
 

@@ -50,7 +50,7 @@ _STATE_READ: Final = Audit("state.read")
 class AdminServer:
     """Serves ``ROUTES`` in the event loop of the core process.
 
-    With ``protects_reads``, public routes that reveal state need ``token`` or a signature.
+    A request for a public route that ``needs_credential`` must have ``token`` or a signature.
     """
 
     def __init__(
@@ -61,10 +61,10 @@ class AdminServer:
         ids: IdSource,
         cluster_key: Callable[[], str],
         directory: str,
-        protects_reads: bool = False,
+        needs_credential: Callable[[Request], bool] = lambda _: False,
         token: str = "",
     ) -> None:
-        self._protects_reads = protects_reads
+        self._needs_credential = needs_credential
         self._token = token
         self._backend = backend
         self._challenges = Challenges(clock, ids)
@@ -85,8 +85,7 @@ class AdminServer:
 
     async def _handle_public(self, route: PublicRoute, request: Request) -> Response:
         call = PublicCall(backend=self._backend, challenges=self._challenges, path=request.path)
-        is_open = not (self._protects_reads and route.reveals_state)
-        if is_open or request.is_console_call or has_token(request, self._token):
+        if not self._needs_credential(request) or has_token(request, self._token):
             return await route.handler(call)
         root = None
         if (stores := self._backend.stores()) is not None:

@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
 
 from sos.console.responses import ConsoleError
+from sos.net.address import is_rebindable
 from sos.s3.errors import AccessDenied
 from sos.s3.http.proxies import Origin, TrustedProxies
 from sos.s3.routing.addressing import host_bucket
@@ -124,8 +125,7 @@ class OriginPolicy:
         """DNS rebinding needs a name that another party controls, so every address is safe."""
         if self._allows_http:
             return True  # The node cannot know under which names its port is published.
-        is_address = _parse_address(host) is not None
-        return is_address or is_loopback_host(host) or host == self._listen_host
+        return not is_rebindable(host) or host == self._listen_host
 
     def _refusal_of_direct_http(self, address: str, host: str) -> str:
         if is_loopback_host(address) and (is_loopback_host(host) or host == self._listen_host):

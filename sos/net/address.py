@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from ipaddress import ip_address
 from typing import Final
 
 from sos.base.text.text_input import trim
@@ -28,6 +29,15 @@ class Address:
 def is_loopback(address: str) -> bool:
     """Whether the text HOST:PORT is a loopback address. The host is not resolved."""
     return _LOOPBACK_PATTERN.match(address) is not None
+
+
+def is_rebindable(host: str) -> bool:
+    """Whether DNS can redirect the host of a URL: it is no address, nor localhost (RFC 6761)."""
+    try:
+        ip_address(host.strip("[]"))
+    except ValueError:
+        return not f".{host.lower()}".endswith(".localhost")
+    return False
 
 
 def reachable_address(listen: Address, host: str) -> Address:

@@ -19,6 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.admin.channel import ChannelClient
+from sos.admin.open_reads import OpenReads
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Scheduling
 from sos.base.errors import EXIT_SHORT, is_shortage
@@ -123,14 +124,13 @@ async def serve(
             )
         )
 
-    coalesced = set(ROUTES.public_paths(Scheduling.COALESCED))
-    if inheritance.config.admin.auth == "all":
-        coalesced -= ROUTES.state_paths()  # The core must see the credential of each request.
+    reads = OpenReads(inheritance.config.admin, inheritance.config.s3.trusted_proxies)
     server = HttpServer(
         ChannelClient(inheritance.addresses["private-admin"]).send,
         listener=inheritance.sockets["admin"],
         immediate=ROUTES.public_paths(Scheduling.IMMEDIATE),
-        coalesced=coalesced,
+        coalesced=ROUTES.public_paths(Scheduling.COALESCED),
+        needs_credential=reads.needs_credential,
         certificate=certificate,
         open_console=open_console,
         bulk_socket=inheritance.addresses["private-bulk"],

@@ -58,8 +58,9 @@ async def status(call: PublicCall) -> Response:
 async def may_stop(call: PublicCall) -> Response:
     """Return whether the member NAME `may_stop` now, and else the `reasons`.
 
-    Each other member makes a synced write on all its disks first, which wakes them. The answer
-    takes up to 30 s, or 60 s if disks may sleep. A name that no member has gives 404.
+    This route always needs a signature or the admin token. Each other member makes a synced write
+    on all its disks first, which wakes them. The answer takes up to 30 s, or 60 s if disks may
+    sleep. A name that no member has gives 404.
     """
     name = call.path.rpartition("/")[2]
     reasons = await call.backend.reasons_not_to_stop(name)

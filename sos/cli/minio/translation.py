@@ -236,7 +236,7 @@ def _has_public_metrics(variables: Variables) -> bool:
     if kind := variables.take("PROMETHEUS_AUTH_TYPE").strip("\"'").lower():
         variables.warnings.append(
             "MINIO_PROMETHEUS_AUTH_TYPE: SOS's metrics have their own names. `public` opens them, "
-            "and /status, /scrub and /may-stop on the console's port; otherwise scrape with the "
+            "and /status and /scrub on the console's port; otherwise scrape with the "
             "token of `mc admin prometheus generate`"
         )
     return kind == "public"

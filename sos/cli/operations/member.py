@@ -159,7 +159,7 @@ def may_stop(admin: Address, data: str | None, as_json: bool, name: str) -> None
 
     The exit code is 0 if it does, and 1 if it does not or that is unknown. The answer reserves
     nothing, so stop one member at a time. Each other member first makes a synced write on its
-    disks, which wakes them.
+    disks, which wakes them. The command therefore needs a key or the admin token.
     """
     status = parse_status(fetch(admin))
     reasons = reasons_not_to_stop(status, name)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from sos.admin.channel import ChannelServer
+from sos.admin.open_reads import OpenReads
 from sos.admin.server import AdminServer
 from sos.base.errors import (
     EXIT_BUG,
@@ -156,7 +157,7 @@ class CoreProcess:
             ids=self._ids,
             cluster_key=self._tls.cluster_key,
             directory=config.node.data,
-            protects_reads=config.admin.auth == "all",
+            needs_credential=OpenReads(config.admin, config.s3.trusted_proxies).needs_credential,
             token=config.secrets.admin_token,
         )
         admin = ChannelServer(routes.handle, listener=self._inheritance.sockets["private-admin"])

@@ -57,6 +57,9 @@ class TrustedProxies:
         self._networks = tuple(map(_parse_network, networks))
         self._node = lru_cache(maxsize=_CACHED_NODES_MAX)(self._parse_node)
 
+    def trusts(self, address: str) -> bool:
+        return bool(address) and self._node(address)[1]
+
     def client_behind(
         self,
         peer_address: str,
@@ -75,7 +78,7 @@ class TrustedProxies:
         forwarded = headers.get("forwarded", "")
         if not (addresses or schemes or forwarded):
             return None
-        if not (is_private or (peer_address and self._node(peer_address)[1])):
+        if not (is_private or self.trusts(peer_address)):
             return None
         reports = []
         if addresses or schemes:

@@ -143,7 +143,7 @@ def test_no_console_route_serves_a_user_without_rights(root, tmp_path):
 def test_only_an_administrator_reads_the_state(root, alice):
     key = root.new_user("reader")
     console = ConsoleClient(root.node).sign_in(**key)
-    for template in ROUTES.state_paths():
+    for template in [path for _, path, _ in ROUTES.declared() if ROUTES.reveals_state(path)]:
         path = template.replace("NAME", root.node.name)
         assert (send(root, key, path=path).status, console.admin("GET", path).status) == (401, 403)
         assert send(root, alice, path=path).status == 200

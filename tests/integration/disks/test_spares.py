@@ -8,13 +8,14 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
+from sos.admin.client import send_request
+from sos.admin.endpoint import AdminEndpoint
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.names.node_id import name_of
-from sos.net.address import Address
 from tests.support.cluster.drives import WAIT_S, Machine, write
 from tests.support.cluster.helm import job_script
-from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import get_settled, make_bucket, put_ok, until
 from tests.support.cluster.operator import run, s3_client
 from tests.support.cluster.releases import RELEASE_0_8_0, checkout
@@ -82,6 +83,10 @@ def start_a_write(node):
     threading.Thread(target=create_bucket, daemon=True).start()
 
 
+def endpoint_of(node):
+    return AdminEndpoint(host=node.host, port=node.admin_port, secrets=(ROOT_SECRET_KEY,))
+
+
 def may_stop(asked, member):
     return run(asked, "member", "may-stop", member.name)
 
@@ -91,9 +96,7 @@ def rollout_refusal(asked, member):
     job = job_script("rollout.py")
     pod = job["Pod"](name="pod", uid="", member=member.name, is_outdated=True, is_ready=True)
     try:
-        job["require_may_stop"](
-            pod, [Address(host=node.host, port=node.admin_port) for node in asked]
-        )
+        job["require_may_stop"](pod, [endpoint_of(node) for node in asked])
     except job["NotYet"] as reason:
         return str(reason)
     return ""
@@ -115,7 +118,7 @@ def hang_both_followers(directory):
         followers = [node for node in cluster.nodes if node is not leader]
         names = [node.name for node in followers]
         wait_until_it_may_stop(leader, leader)
-        assert leader.admin("/may-stop/n9")[0] == 404
+        assert send_request(endpoint_of(leader), "GET", "/may-stop/n9").status == 404
 
         def check_reports():
             status = leader.status()

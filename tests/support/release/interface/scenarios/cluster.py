@@ -120,7 +120,7 @@ def _monitor(admin):
 
 
 def _may_stop(admin, case):
-    reply = request(admin.node, f"GET /may-stop/{admin.node.name}")
+    reply = signed_request(admin.node, f"GET /may-stop/{admin.node.name}", {})
     admin.observer.record_reply("GET /may-stop/NAME", case, reply)
 
 
