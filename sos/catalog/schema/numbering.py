@@ -1,4 +1,4 @@
-"""Keeps ``Position.number`` up with the clock, so that no number is issued twice.
+"""Keeps ``Position.number`` up with the clock, so that no number is issued twice. Pure.
 
 Version ids, event ids and most other ids derive from that number. A store that returns to an
 earlier state repeats its log indexes, and often cannot know that. Its clock does not return,
@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import Final
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS
-from sos.base.timing.clock import IdSource
 from sos.base.values import value
 from sos.shared.since import Since
 
@@ -18,6 +17,7 @@ _ORIGIN_MS: Final = 1_577_836_800_000  # The start of 2020.
 _ENTRIES_PER_MS: Final = 4  # More than a log sustains.
 _CLOCK_INDEX_MAX: Final = 1 << 44  # The year 2159. No wrong clock can use up the numbers.
 SKIPPED_MAX: Final = 1 << 45
+RANDOM_SKIP_BYTES: Final = 3
 
 
 @value()
@@ -41,6 +41,6 @@ def index_by_clock(wall_ms: int) -> int:
     return min((wall_ms - _ORIGIN_MS) * _ENTRIES_PER_MS, _CLOCK_INDEX_MAX)
 
 
-def fresh_start(current: int, by_clock: int, ids: IdSource) -> int:
+def fresh_start(current: int, by_clock: int, random: bytes) -> int:
     """Return where to continue after ``current``. Chance replaces a clock that is behind."""
-    return by_clock if by_clock > current else current + int.from_bytes(ids.random_bytes(3))
+    return by_clock if by_clock > current else current + int.from_bytes(random)

@@ -11,7 +11,7 @@ from contextlib import closing
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import MIB
 from sos.base.timing.clock import Clock, IdSource
-from sos.catalog.schema.numbering import fresh_start, index_by_clock
+from sos.catalog.schema.numbering import RANDOM_SKIP_BYTES, fresh_start, index_by_clock
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.recovery.salvage import journal_of
@@ -34,7 +34,8 @@ def renumber(disk: Disk, directory: DataDirectory, clock: Clock, ids: IdSource) 
             while entries := journal.read_entries(store.applied()[0] + 1, 4096, 4 * MIB):
                 store.apply([decode_entry(entry) for entry in entries])
             applied, term = store.applied()
-            index = fresh_start(applied + 2, index_by_clock(clock.wall_ms()), ids)
+            random = ids.random_bytes(RANDOM_SKIP_BYTES)
+            index = fresh_start(applied + 2, index_by_clock(clock.wall_ms()), random)
             boundary = ((NO_OP, index - 1, term), (NO_OP, index, term))
             point = SnapshotPoint(index=index, term=term, entries=boundary)
             store.continue_at(index, encode_point(point))

@@ -7,7 +7,13 @@ from typing import Final
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.numbering import numbering_of
-from sos.catalog.schema.numbering import SKIPPED_MAX, SkipNumbers, fresh_start, index_by_clock
+from sos.catalog.schema.numbering import (
+    RANDOM_SKIP_BYTES,
+    SKIPPED_MAX,
+    SkipNumbers,
+    fresh_start,
+    index_by_clock,
+)
 from sos.catalog.store.catalog_store import CatalogStore
 
 # A virtual machine that is rolled back with its memory begins no new term. Only its clock jumps.
@@ -36,7 +42,8 @@ class NumberSkips:
             if is_due and view.level() >= LEVEL_SAFE_DEFAULTS:
                 wanted = index_by_clock(now_ms) + numbering.lead - view.applied_index
                 if term != self._term:
-                    wanted = fresh_start(numbering.skipped, wanted, self._ids)
+                    random = self._ids.random_bytes(RANDOM_SKIP_BYTES)
+                    wanted = fresh_start(numbering.skipped, wanted, random)
                 self._wanted = max(self._wanted, min(wanted, SKIPPED_MAX))
         if is_due:
             self._term = term

@@ -29,7 +29,7 @@ def catalog(tmp_path):
 
 def undo(result):
     replaced = CopySourceCondition(if_match=("*",))
-    return transact(UndoKey(key="k", change=change_id(result.commit_index, 0), replaced=replaced))
+    return transact(UndoKey(key="k", change=change_id(result, 0), replaced=replaced))
 
 
 def current(catalog):
