@@ -54,6 +54,8 @@ LONG_CALL_REMEMBERED_S: Final = 60.0
 BUSY_S: Final = 0.25
 DEADLINE_WAIT_S: Final = 0.5  # The plain deadlines allow for disk calls of this length.
 DEADLINE_FACTOR_MAX: Final = 10.0
+WAIT_S_MAX: Final = 10.0  # A longer wait would stretch no deadline further.
+_HALF_LIFE_S: Final = 10.0  # Of the memory of a wait.
 BACKLOG_S: Final = 1.0  # With replicas pending for so long, a disk may get no new ones.
 HANDOVER_SLOW_FOR_S: Final = 1.5  # A leader stays with a slow disk for three consecutive reports.
 _HANDOVER_LAG_S: Final = 1.0
@@ -85,6 +87,23 @@ DRIVE_SURVEY_S_MAX: Final = 10.0  # A start leaves out a drive that completes no
 # --- hung disks ---------------------------------------------------------------------------------
 # Jobs also queue on a busy disk, so a gateway gives up a blob disk only after this many HUNG_S.
 QUEUED_HUNG_FACTOR: Final = 4
+
+
+class LongestWait:
+    """The longest of the recent waits, which is gradually forgotten."""
+
+    def __init__(self, numbers: memoryview[float] | None = None) -> None:
+        """The first two ``numbers`` store the wait and its monotonic time."""
+        self._numbers = numbers or memoryview(bytearray(16)).cast("d")
+
+    def add(self, wait_s: float, now: float) -> None:
+        if wait_s > self.length_s(now):
+            self._numbers[1] = now
+            self._numbers[0] = min(wait_s, WAIT_S_MAX)
+
+    def length_s(self, now: float) -> float:
+        age_s = max(now - self._numbers[1], 0.0)
+        return self._numbers[0] * float(0.5 ** (age_s / _HALF_LIFE_S))
 
 
 def classify(

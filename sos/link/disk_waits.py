@@ -11,14 +11,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from sos.base.disk_health import COMMON_PAUSE_S_MAX
+from sos.base.disk_health import COMMON_PAUSE_S_MAX, WAIT_S_MAX, LongestWait
 from sos.base.timing.clock import Clock
 from sos.base.timing.cpu_waits import PAUSE_RESOLUTION_S, RUNNING_TIME_BYTES, CpuWaits
 
-_OLDEST_CALL_AT, _PEAK_S, _PEAK_AT, _CLUSTER_S, _CLUSTER_AT = range(5)
+_OLDEST_CALL_AT, _CLUSTER_S, _CLUSTER_AT, _FINISHED = range(4)  # The last takes two numbers.
 WAITS_BYTES: Final = 5 * 8 + RUNNING_TIME_BYTES
-_PEAK_S_MAX: Final = 10.0  # A longer wait would stretch no deadline further.
-_HALF_LIFE_S: Final = 10.0
 _SILENT_S: Final = 1.0  # A core whose loop runs publishes twice in this time.
 
 
@@ -55,6 +53,7 @@ class DiskWaits:
         self.cpu: Final = cpu or CpuWaits(clock, running_time_memory(memory))
         self._clock = clock
         self._numbers = memory.cast("d")
+        self._finished = LongestWait(self._numbers[_FINISHED:])
         self._lock = threading.Lock()
         self._calls: list[DiskCall] = []  # Oldest first.
 
@@ -88,16 +87,14 @@ class DiskWaits:
             took_s = max(min(took_s, now - call.began_at - (total_s - call.thread_waited_s)), 0.0)
         self.cpu.end_call(call)
         with self._lock:
-            if took_s > self.finished_s():
-                numbers[_PEAK_AT] = now
-                numbers[_PEAK_S] = min(took_s, _PEAK_S_MAX)
+            self._finished.add(took_s, now)
             self._calls.remove(call)
             numbers[_OLDEST_CALL_AT] = self._calls[0].began_s if self._calls else 0.0
         return took_s
 
     def publish(self, cluster_s: float) -> None:
         """Record the wait for the members' disks that requests cannot avoid."""
-        self._numbers[_CLUSTER_S] = min(cluster_s, _PEAK_S_MAX)
+        self._numbers[_CLUSTER_S] = min(cluster_s, WAIT_S_MAX)
         self._numbers[_CLUSTER_AT] = self._clock.monotonic()
         with self._lock:
             if not self._calls:  # The previous core may have died during a call.
@@ -110,15 +107,18 @@ class DiskWaits:
 
     def finished_s(self) -> float:
         """Return the length of the longest recent call, which is gradually forgotten."""
-        age_s = max(self._clock.monotonic() - self._numbers[_PEAK_AT], 0.0)
-        return self._numbers[_PEAK_S] * float(0.5 ** (age_s / _HALF_LIFE_S))
+        return self._finished.length_s(self._clock.monotonic())
 
     def known_s(self) -> float:
         """Return the wait to allow for. A call that hangs on this node alone does not count."""
         return max(self._numbers[_CLUSTER_S], self.finished_s())
 
     def assumed_s(self) -> float:
-        """Return ``known_s``, or the age of the unfinished call if that blocks the core's loop.
+        """Return ``shared_s``, or the longest recent call of this node if that is longer."""
+        return max(self.shared_s(), self.finished_s())
+
+    def shared_s(self) -> float:
+        """Return the cluster's wait, or the age of an unfinished call that blocks the core's loop.
 
         A blocked core cannot tell whether the other members' disks pause too. This assumes that
         they do, until the call is ``COMMON_PAUSE_S_MAX`` old.
@@ -126,4 +126,4 @@ class DiskWaits:
         unfinished_s = self.unfinished_s()
         is_blocked = self._clock.monotonic() - self._numbers[_CLUSTER_AT] > _SILENT_S
         is_pause = is_blocked and unfinished_s < COMMON_PAUSE_S_MAX
-        return max(self.known_s(), unfinished_s if is_pause else 0.0)
+        return max(self._numbers[_CLUSTER_S], unfinished_s if is_pause else 0.0)

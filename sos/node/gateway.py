@@ -150,7 +150,8 @@ async def serve(
     clock = node_clock(config.test.clock_file)
     waits = DiskWaits(clock, inheritance.waits_memory)
     disk_wait_s = partial(health.disk_wait_s, waits) if health else waits.assumed_s
-    slowdown = Slowdown(cpu or track_cpu_waits(), disk_wait_s)
+    shared_wait_s = health.shared_wait_s if health else waits.shared_s
+    slowdown = Slowdown(cpu or track_cpu_waits(), disk_wait_s, shared_wait_s)
     async with AsyncExitStack() as stack:
         link = CoreLink(
             address=inheritance.link_address(),

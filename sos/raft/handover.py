@@ -11,18 +11,19 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass
+from math import inf
 from typing import Final
 
-from sos.base.disk_health import is_leader_overdue
+from sos.base.disk_health import LongestWait, is_leader_overdue, is_stalled
 
 _BATCHES_MAX: Final = 4096
-_HALF_LIFE_S: Final = 10.0  # The half-life with which ``_peak_s`` decays.
 
 
 @dataclass(slots=True)
 class _Batch:
     last_index: int
     at_s: float
+    own_s: float = inf  # How long the leader's own sync took, at most.
 
 
 @dataclass(slots=True)
@@ -48,8 +49,9 @@ class LeaderLag:
         self._unconfirmed: deque[_Batch] = deque(maxlen=_BATCHES_MAX)
         # The batches that only the followers have synced. ``at_s`` is the time of their sync.
         self._only_elsewhere: deque[_Batch] = deque()
-        self._peak_s = 0.0  # The longest recent time that the followers needed for a batch.
-        self._peak_at_s = 0.0
+        self._others_sync = LongestWait()  # The time that the followers needed for a batch.
+        # Batches up to this index waited for a follower that hung, which is no measure of speed.
+        self._stalled_index = 0
 
     def is_overdue(
         self, now_s: float, *, last_index: int, synced_index: int, others_index: int, stretch: float
@@ -65,20 +67,19 @@ class LeaderLag:
         if last_index > self._last_index:
             self._last_index = last_index
             self._unconfirmed.append(_Batch(last_index, now_s))
+        if self._unconfirmed and (oldest := self._unconfirmed[0]).last_index <= synced_index:
+            oldest.own_s = min(oldest.own_s, now_s - oldest.at_s)
+            if is_stalled(now_s - oldest.at_s, oldest.own_s):
+                self._stalled_index = last_index
         while self._unconfirmed and self._unconfirmed[0].last_index <= others_index:
             batch = self._unconfirmed.popleft()
-            if now_s - batch.at_s >= self._others_sync_s(now_s):
-                self._peak_s = now_s - batch.at_s
-                self._peak_at_s = now_s
+            if batch.last_index > self._stalled_index:
+                self._others_sync.add(now_s - batch.at_s, now_s)
             self._only_elsewhere.append(_Batch(batch.last_index, now_s))
         while self._only_elsewhere and self._only_elsewhere[0].last_index <= synced_index:
             self._only_elsewhere.popleft()
         if not self._only_elsewhere:
             return False
         lag_s = now_s - self._only_elsewhere[0].at_s
-        return is_leader_overdue(
-            lag_s, others_sync_s=self._others_sync_s(now_s), cpu_factor=stretch
-        )
-
-    def _others_sync_s(self, now_s: float) -> float:
-        return self._peak_s * float(0.5 ** ((now_s - self._peak_at_s) / _HALF_LIFE_S))
+        others_sync_s = self._others_sync.length_s(now_s)
+        return is_leader_overdue(lag_s, others_sync_s=others_sync_s, cpu_factor=stretch)

@@ -215,6 +215,19 @@ def test_leader_whose_disk_hangs_hands_over():
     assert bed.leader().raft.term == term + 1
 
 
+def test_leader_hands_over_as_quickly_after_the_hang_of_a_follower():
+    bed, leader, followers = _start()
+    followers[0].threads.hang(10.0)
+    for _ in range(21):
+        _write(bed, leader)
+        bed.world.run_for(0.5)
+    leader.threads.hang(30.0)
+
+    _write(bed, leader)
+
+    _assert_takeover(bed, followers)
+
+
 def test_former_leader_names_its_successor_without_writing_to_the_hung_disk():
     """P17: saving the new term would block the loop, which must forward its clients' writes."""
     bed, leader, followers = _start()

@@ -44,14 +44,19 @@ class Slowdown:
     """Stretches the timeouts of one process. Without arguments, it stretches nothing."""
 
     def __init__(
-        self, cpu: CpuWaits | None = None, disk_wait_s: Callable[[], float] = lambda: 0.0
+        self,
+        cpu: CpuWaits | None = None,
+        disk_wait_s: Callable[[], float] = lambda: 0.0,
+        shared_wait_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
         """``disk_wait_s`` returns the length of the disk calls that deadlines must allow for.
 
         It is asked at each use, because overdue timers run first after a disk has blocked the loop.
+        ``shared_wait_s`` leaves out the calls for which only this node has waited.
         """
         self.cpu: Final = cpu or CpuWaits()
         self.disk_wait_s: Final = disk_wait_s
+        self._shared_wait_s = shared_wait_s
 
     def stretched(self, timeout_s: float) -> float:
         """Return the present length of a timeout that lasts ``timeout_s`` with enough CPU."""
@@ -73,6 +78,10 @@ class Slowdown:
     def disk_timeout(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
         """Like ``timeout``, for work that also waits for disks."""
         return _stretched_timeout(timeout_s, self.disk_stretched)
+
+    def lag_timeout(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
+        """Like ``disk_timeout``, for members that lag behind the others and can be bypassed."""
+        return Slowdown(self.cpu, self._shared_wait_s).disk_timeout(timeout_s)
 
 
 @asynccontextmanager

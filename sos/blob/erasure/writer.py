@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Final
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
@@ -94,15 +95,19 @@ class FragmentWriter:
 
     async def _wait_for_all(self, is_done: Callable[[ReplicaStream], bool]) -> None:
         began = self._clock.monotonic()
-        await self._wait(is_done, self._scheme.data, _STALL_S)
+        await self._wait(is_done, self._scheme.data, self._slowdown.disk_timeout(_STALL_S))
         most_done_at = self._clock.monotonic()
         self._lag_left_s += most_done_at - began
-        await self._wait(is_done, self._scheme.total, min(self._lag_left_s, _STALL_S))
+        timeout = self._slowdown.lag_timeout(min(self._lag_left_s, _STALL_S))
+        await self._wait(is_done, self._scheme.total, timeout)
         lag_s = self._clock.monotonic() - most_done_at
         self._lag_left_s = max(self._lag_left_s - lag_s, _LAG_PER_BLOCK_S)
 
     async def _wait(
-        self, is_done: Callable[[ReplicaStream], bool], count: int, timeout_s: float
+        self,
+        is_done: Callable[[ReplicaStream], bool],
+        count: int,
+        timeout: AbstractAsyncContextManager[None],
     ) -> None:
         """Wait until ``count`` streams are done. Raises: SlowTargets, the error of any stream."""
 
@@ -115,7 +120,7 @@ class FragmentWriter:
         if is_over():
             return
         try:
-            async with self._slowdown.disk_timeout(timeout_s):
+            async with timeout:
                 while not is_over():
                     self._changed.clear()
                     await self._changed.wait()

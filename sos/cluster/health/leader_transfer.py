@@ -51,6 +51,11 @@ class DiskReport:
         """How long a call to this disk can be expected to take."""
         return max(self.finished_s, self.sync_s or 0.0)
 
+    @property
+    def pending_s(self) -> float:
+        """The age of the oldest unfinished call. ``finished_s`` may hide that of a gateway."""
+        return self.wait_s if self.wait_s > self.finished_s else self.unfinished_s
+
 
 @value()
 class Successor:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from sos.base.disk_health import (
     DiskClass,
+    LongestWait,
     apply_lag_s_max,
     classify,
     cluster_wait_s,
@@ -112,6 +113,7 @@ class PeerState:
         self._slowdown = slowdown
         self._reports: dict[NodeId, _ReceivedReport] = {}
         self._disks: _LatestByPeer[DiskReport] = _LatestByPeer(clock, slowdown=slowdown)
+        self._cluster_wait = LongestWait()
         self._storage: _LatestByPeer[StorageReport] = _LatestByPeer(clock, slowdown=slowdown)
         self._tls: _LatestByPeer[TlsReport] = _LatestByPeer(clock, slowdown=slowdown)
         self._clocks: dict[NodeId, tuple[float, int]] = {}
@@ -238,15 +240,23 @@ class PeerState:
         return self._disks.fresh(peer)
 
     def disk_wait_s(self, members: MemberList) -> float:
-        """Return the wait for the members' disks that requests cannot avoid."""
+        """Return the longest recent wait for the members' disks that requests could not avoid.
+
+        Only unfinished calls are compared. A member's earlier hang would otherwise make the hang
+        of another member look like a wait that both share.
+        """
         waits_s: dict[str, float] = {
-            peer: disk.wait_s
+            peer: disk.pending_s
             for peer, disk in self._disks.all_fresh().items()
             # Ignore a peer that has gone silent, because its disk may have blocked it since that
             # report.
             if self._fresh(peer, _UP_TO_DATE_S)
         }
-        return cluster_wait_s(waits_s, members.voters)
+        wait_s = cluster_wait_s(waits_s, members.voters)
+        now = self._clock.monotonic()
+        if len(waits_s) > 1:  # A core that was just blocked knows only its own disk.
+            self._cluster_wait.add(wait_s, now)
+        return max(wait_s, self._cluster_wait.length_s(now))
 
     def stalled(self, members: MemberList) -> list[NodeId]:
         """Return the nodes whose disks hang while the others work."""

@@ -20,7 +20,13 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sos.base.disk_health import DRIVE_JOB_S_MAX, DRIVE_LAG_S_MAX, common_wait_s, deadline_factor
+from sos.base.disk_health import (
+    DRIVE_JOB_S_MAX,
+    DRIVE_LAG_S_MAX,
+    LongestWait,
+    common_wait_s,
+    deadline_factor,
+)
 from sos.base.errors import Unavailable
 from sos.base.timing.ticks import until_tick_s
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
@@ -67,6 +73,7 @@ class DriveHealth:
         # One time for all drives: when a stopping gateway last had running requests.
         self.draining_at = numbers[6 * DRIVES_MAX : 6 * DRIVES_MAX + 1]
         self._admin = numbers[6 * DRIVES_MAX + 1 : 6 * DRIVES_MAX + 2]
+        self._common_wait = LongestWait(numbers[6 * DRIVES_MAX + 2 :])
         # Equal to ``alive_at`` while the drive's node is a member, and otherwise 0.
         self.member_at = numbers[7 * DRIVES_MAX : 8 * DRIVES_MAX]
         self._admin_kept_up_at = 0.0  # Only the supervisor uses this.
@@ -108,10 +115,12 @@ class DriveHealth:
         return time.monotonic() - max(self.writable_at) < self._lag_s_max()
 
     def common_wait_s(self) -> float:
-        """Return the longest wait for a disk that two running drives share."""
-        recent = time.monotonic() - _SILENT_S_MAX
+        """Return the longest recent wait that two running drives had at the same time."""
+        now = time.monotonic()
         pairs = zip(self.alive_at, self.disk_waits_s, strict=True)
-        return common_wait_s(wait_s for alive, wait_s in pairs if alive > recent)
+        waits_s = (wait_s for alive, wait_s in pairs if alive > now - _SILENT_S_MAX)
+        self._common_wait.add(common_wait_s(waits_s), now)
+        return self._common_wait.length_s(now)
 
     def _lag_s_max(self) -> float:
         """Return how far a drive's health check may lag behind the others.
@@ -165,6 +174,9 @@ class GatewayHealth:
         """
         return max(waits.known_s(), self._common_wait_s)
 
+    def shared_wait_s(self) -> float:
+        return self._common_wait_s
+
     def may_accept(self) -> bool:
         if INSIDE_RESTORE in os.environ:
             return False
@@ -206,7 +218,7 @@ class GatewayHealth:
             self._shared.member_at[self._index] = now if _is_member(link) else 0
             self._shared.alive_at[self._index] = now
             self._shared.slowdowns[self._index] = link.slowdown.cpu.factor
-            self._shared.disk_waits_s[self._index] = link.waits.assumed_s()
+            self._shared.disk_waits_s[self._index] = link.waits.shared_s()
             self._common_wait_s = self._shared.common_wait_s()
             if is_accepting := self.may_accept():
                 accepted_at = now

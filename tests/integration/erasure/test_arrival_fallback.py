@@ -40,7 +40,7 @@ class SkippingClock(SystemClock):
 class Gateway:
     """The first node's encoder. It may retain 40 MiB."""
 
-    def __init__(self, made, scheme=SCHEME, *, is_converting=False):
+    def __init__(self, made, scheme=SCHEME, *, is_converting=False, slowdown=None):
         self.scheme = scheme
         first, self.made = made[0], made
         self.memory, self.clock, self.outcomes = UploadMemory(128 * MIB), SkippingClock(), Counter()
@@ -53,7 +53,7 @@ class Gateway:
             without_room=(),
             stalled=(),
         )
-        link = SimpleNamespace(state=state, applied_index=1, slowdown=Slowdown())
+        link = SimpleNamespace(state=state, applied_index=1, slowdown=slowdown or Slowdown())
         members = MemberAddresses(link)
         counter = SimpleNamespace(add=lambda _, outcome: self.outcomes.update([outcome]))
         first.writer = first.new_writer(room=self.memory)
@@ -125,6 +125,19 @@ def test_hung_disk_delays_one_write_and_is_used_again_later(tmp_path, hung, size
 
         gateway.clock.skipped_s = 60
         assert (await gateway.put(size)).scheme == SCHEME
+
+    run(tmp_path, 3, test)
+
+
+def test_earlier_hang_of_the_local_disk_does_not_lengthen_the_wait_for_another(tmp_path):
+    async def test(made):
+        # With the tenfold wait, the hung disk would recover in time to store its fragment.
+        gateway = Gateway(made, slowdown=Slowdown(disk_wait_s=lambda: 10.0))
+        with hung_disk(made[2]):
+            write = asyncio.ensure_future(gateway.put(MIB))
+            await asyncio.wait([write], timeout=10)
+        await write
+        assert gateway.outcomes == {"target_slow": 1}
 
     run(tmp_path, 3, test)
 

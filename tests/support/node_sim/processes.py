@@ -207,7 +207,7 @@ class SimGateway:
             gateway=self.number,
             token=TOKEN,
             clock=machine.clock,
-            slowdown=Slowdown(CpuWaits(machine.clock), waits.assumed_s),
+            slowdown=Slowdown(CpuWaits(machine.clock), waits.assumed_s, waits.shared_s),
             ids=machine.ids,
             waits=waits,
         )
