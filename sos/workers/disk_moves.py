@@ -24,6 +24,7 @@ from sos.blob.disks.attached import OpenDisk
 from sos.blob.rate_limit import Throttle
 from sos.blob.store.files import BlobFile, BlobFiles
 from sos.blob.store.layout import FAN_OUT
+from sos.blob.store.reader import DamagedInode
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk_usage import DiskState
 from sos.link.jobs import Job, Report
@@ -102,6 +103,9 @@ class DiskMover:
                 size_bytes = await self._verify_on_other_disk(source, blob_id)
                 if size_bytes is None and source.state is DiskState.DRAINING:
                     size_bytes = await self._copy(source, blob_id)
+            except DamagedInode:
+                self._on_lost(blob_id)
+                return
             except FileNotFoundError:
                 return  # Garbage collection has unlinked the file.
             except Corruption:

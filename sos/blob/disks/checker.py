@@ -7,6 +7,7 @@ from contextlib import aclosing, suppress
 
 from sos.blob.store.disk_threads import DiskLost
 from sos.blob.store.files import BlobFiles
+from sos.blob.store.reader import DamagedInode
 from sos.blob.store.verify import Checked, Expected, ReplicaChecker, ReplicaState
 
 
@@ -28,27 +29,28 @@ class AllDisksChecker:
         results = {checked.expected: checked for checked in await self._home.check(group)}
 
         def missing() -> list[Expected]:
-            return [
-                expected for expected in group if results[expected].state is ReplicaState.MISSING
-            ]
+            return [expected for expected in group if results[expected].is_absent]
 
         if missing():
             async for checker in self._after_a_miss():
                 if rest := missing():
                     with suppress(DiskLost):
-                        results |= {
-                            checked.expected: checked for checked in await checker.check(rest)
-                        }
+                        for checked in await checker.check(rest):
+                            if checked.state is not ReplicaState.MISSING:
+                                results[checked.expected] = checked
         return [results[expected] for expected in group]
 
     async def slices(self, expected: Expected) -> AsyncGenerator[int]:
         others = self._after_a_miss()
         checker: ReplicaChecker | None = self._home
+        failure = FileNotFoundError(f"blob {expected.blob_id.hex()}: no disk has the file")
         while checker is not None:
-            with suppress(FileNotFoundError, DiskLost):
+            try:
                 async with aclosing(checker.slices(expected)) as slices:
                     async for count in slices:
                         yield count
                 return
+            except (FileNotFoundError, DiskLost) as error:
+                failure = error if isinstance(error, DamagedInode) else failure
             checker = await anext(others, None)
-        raise FileNotFoundError(f"blob {expected.blob_id.hex()}: no disk has the file")
+        raise failure

@@ -15,7 +15,7 @@ from typing import Final
 
 from sos.base.errors import Unavailable
 from sos.base.timing.clock import Clock
-from sos.blob.store.layout import PINS, blob_id_of_name, blob_path
+from sos.blob.store.layout import PINS, blob_id_of_name
 from sos.catalog.schema.model import BlobId
 from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored
@@ -30,7 +30,7 @@ class Pins:
     They raise Unavailable if file descriptors or disk space run out.
     """
 
-    def __init__(self, directory: str, clock: Clock, exists: Callable[[str], bool]) -> None:
+    def __init__(self, directory: str, clock: Clock, exists: Callable[[BlobId], bool]) -> None:
         self._directory = directory
         self._clock = clock
         self._exists = exists
@@ -39,9 +39,7 @@ class Pins:
         """Pin the blobs that are present for ``PIN_S``, and return them."""
         with self._locked():
             end_ns = int((self._clock.monotonic() + PIN_S) * _NS)
-            present = [
-                blob_id for blob_id in blob_ids if self._exists(blob_path(self._directory, blob_id))
-            ]
+            present = list(filter(self._exists, blob_ids))
             for blob_id in present:
                 path = self._path(blob_id)
                 os.close(_create(path))

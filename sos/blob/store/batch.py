@@ -164,7 +164,7 @@ class _NewFiles:
 
     def rename_next(self) -> None:
         blob_id, path = self.temporary[0]
-        self._spool.disk.rename(path, blob_path(self._spool.directory, blob_id))
+        self._spool.place(path, blob_id)
         del self.temporary[0]
 
     def close(self) -> None:

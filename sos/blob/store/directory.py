@@ -10,7 +10,6 @@ import errno
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
-from functools import partial
 from typing import Final
 
 from sos.base.disk_health import BUSY_S
@@ -18,6 +17,7 @@ from sos.base.errors import Corruption, DiskFull, StartRefused, shortage_of
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim, EncodingRoom, Purpose
 from sos.base.limits import BLOB_RESERVE_BYTES
+from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource, SystemClock, SystemIds
 from sos.blob.rpc.pins import Pins
 from sos.blob.store.batch import SmallBlob, read_batch, store_batch
@@ -28,20 +28,23 @@ from sos.blob.store.inventory import SortedIds
 from sos.blob.store.layout import (
     FAN_OUT,
     PINS,
+    QUARANTINE,
+    SECOND_SUFFIX,
     TEMPORARY,
     blob_directory,
     blob_id_of_name,
-    blob_path,
+    blob_paths,
     is_present,
+    write_test_file,
 )
 from sos.blob.store.partial import PartialDownloads
 from sos.blob.store.quarantine import Quarantine, QuarantinedFile
-from sos.blob.store.reader import BlobFile, OpenedFile
+from sos.blob.store.reader import BlobFile, DamagedInode, OpenedFile, open_replica
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk, free_bytes, subtract_uncommitted
 from sos.host.storage.disk_interface import Disk, Lock
-from sos.host.storage.io_errors import is_no_space
+from sos.host.storage.io_errors import is_disk_fault, is_no_space
 from sos.host.storage.volumes import Volume, volume_of
 
 THREADS: Final = 8  # The threads wait for the disk, so there may be more of them than cores.
@@ -85,7 +88,7 @@ class BlobDirectory:
         # Resync has its own threads, so that client I/O does not queue behind its fsyncs.
         self._bulk = new_threads(BULK_THREADS, "blob-bulk")
         self._quarantine_directory = Quarantine(self._disk, directory)
-        self._pins = Pins(directory, clock or SystemClock(), partial(is_present, self._disk))
+        self._pins = Pins(directory, clock or SystemClock(), self._has_file)
         self._partials = PartialDownloads(self._disk, directory, has_room=self.has_room)
         self._token = self._new_name()
         try:
@@ -187,8 +190,40 @@ class BlobDirectory:
     def _open(
         self, blob_id: BlobId, *, from_disk: bool = False, is_direct: bool = False
     ) -> OpenedFile:
-        path = blob_path(self._directory, blob_id)
-        return OpenedFile(self._disk, path, blob_id, from_disk=from_disk, is_direct=is_direct)
+        try:
+            return open_replica(
+                self._disk, self._directory, blob_id, from_disk=from_disk, is_direct=is_direct
+            )
+        except DamagedInode:
+            self._note_damaged(blob_id)
+            raise
+
+    def _files_of(self, blob_id: BlobId) -> Iterator[str]:
+        """Yield the paths of the blob's files, except one with a damaged inode."""
+        for path in blob_paths(self._directory, blob_id):
+            try:
+                if self._disk.exists(path):
+                    yield path
+            except OSError as error:
+                if not is_disk_fault(error):
+                    raise
+                self._note_damaged(blob_id)
+
+    def _has_file(self, blob_id: BlobId) -> bool:
+        return any(self._files_of(blob_id))
+
+    def _note_damaged(self, blob_id: BlobId) -> None:
+        """Accept a damaged inode as the loss of one replica. Raises: FatalStop, Unavailable.
+
+        On a failed disk every inode looks damaged, so a synced write must succeed first.
+        """
+        if blob_id not in self.spool.damaged:
+            try:
+                write_test_file(self._disk, self._directory)
+            except OSError as error:
+                raise write_error(error, self._directory) from error
+            self.spool.damaged.add(blob_id)
+            log.error("blob.inode.damaged", path=blob_paths(self._directory, blob_id)[0])
 
     async def open_any(self, blob_id: BlobId, *, crc64: bytes, index: int) -> BlobFile:
         """Open any replica, including a quarantined one, whose block ``index`` is intact.
@@ -200,7 +235,7 @@ class BlobDirectory:
         return BlobFile(opened, self._threads, blob_id)
 
     def _open_any(self, blob_id: BlobId, crc64: bytes, index: int) -> OpenedFile:
-        for path in (blob_path(self._directory, blob_id), *self._quarantine_directory.of(blob_id)):
+        for path in (*self._files_of(blob_id), *self._quarantine_directory.of(blob_id)):
             with suppress(FileNotFoundError, Corruption), ExitStack() as stack:
                 opened = OpenedFile(self._disk, path, blob_id)
                 stack.callback(opened.close)
@@ -221,7 +256,7 @@ class BlobDirectory:
         return await self._threads.submit(self._exists, blob_id)
 
     def _exists(self, blob_id: BlobId) -> bool:
-        if not is_present(self._disk, blob_path(self._directory, blob_id)):
+        if not self._has_file(blob_id):
             return False
         # Another gateway may have died between its rename and its directory fsync.
         self._sync_directory(blob_directory(self._directory, blob_id))
@@ -233,11 +268,7 @@ class BlobDirectory:
         return await self._threads.submit(self._absent, blob_ids)
 
     def _absent(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
-        return [
-            blob_id
-            for blob_id in blob_ids
-            if not is_present(self._disk, blob_path(self._directory, blob_id))
-        ]
+        return [blob_id for blob_id in blob_ids if not self._has_file(blob_id)]
 
     async def absent_without_partial(self, blob_ids: Sequence[BlobId]) -> list[BlobId]:
         """Return the blobs that have neither a file nor a partial download."""
@@ -328,14 +359,14 @@ class BlobDirectory:
             and size_bytes in (None, found.size_bytes)
             and crc64 in (None, found.crc64)
         )
-        if is_valid:
+        if is_valid or (path := next(self._files_of(blob_id), None)) is None:
             return False
         try:
-            self._quarantine_directory.take(blob_id)
+            self._quarantine_directory.take(blob_id, path)
         except FileNotFoundError:
             return False
         except OSError as error:
-            raise write_error(error, blob_path(self._directory, blob_id)) from error
+            raise write_error(error, path) from error
         # The corrupt file must not reappear after a crash once it has been reported lost.
         self._sync_directory(blob_directory(self._directory, blob_id))
         return True
@@ -363,7 +394,6 @@ class BlobDirectory:
         return await self._slow_threads.submit(self._drop, blob_id)
 
     def _drop(self, blob_id: BlobId) -> bool:
-        path = blob_path(self._directory, blob_id)
         # Unlinking a large file is slow, and the pins' lock blocks all readers that need a pin. The
         # file is therefore only renamed under that lock, and unlinked afterwards. The temporary
         # name depends only on the id, so a retry finds a file that could not be unlinked.
@@ -372,14 +402,14 @@ class BlobDirectory:
             if not is_unpinned:
                 return False
             hit("gc.before_unlink")
-            try:
-                self._disk.rename(path, temporary)
-            except OSError as error:
-                if not is_no_space(error) and not isinstance(error, FileNotFoundError):
-                    raise write_error(error, temporary) from error
-                # There is no space for a new name, the temporary directory was removed, or the blob
-                # is already gone.
-                self._unlink(path)
+            for path in self._files_of(blob_id):
+                try:
+                    self._disk.rename(path, temporary)
+                except OSError as error:
+                    if not is_no_space(error) and not isinstance(error, FileNotFoundError):
+                        raise write_error(error, temporary) from error
+                    # There is no space for a new name, or the temporary directory was removed.
+                    self._unlink(path)
         if is_present(self._disk, temporary):
             self._unlink(temporary)
         return True
@@ -415,7 +445,7 @@ class BlobDirectory:
     def _list_ids(self, name: str, after: str, through: str) -> SortedIds | OSError:
         path = f"{self._directory}/{name}"
         try:
-            listed = self._disk.listing(path)
+            listed = self._blob_names(path)
         except OSError as error:
             if isinstance(error, FileNotFoundError):
                 # A missing subdirectory is a disk failure. The fsync raises the same fatal error as
@@ -427,6 +457,14 @@ class BlobDirectory:
         found = (blob_id_of_name(file_name) for file_name in in_range if file_name.endswith(name))
         return SortedIds(b"".join(filter(None, found)))
 
+    def _blob_names(self, path: str) -> list[str]:
+        """List a subdirectory by the usual names, without the known damaged files."""
+        damaged = self.spool.damaged.copy()  # Other threads add to the set.
+        suspects = [blob_id for blob_id in damaged if FAN_OUT[blob_id[-1]] == path[-2:]]
+        lost = {blob_id.hex() for blob_id in self._absent(suspects)}
+        names = (name.removesuffix(SECOND_SUFFIX) for name in self._disk.listing(path))
+        return [name for name in dict.fromkeys(names) if name not in lost]
+
     async def wrong_sized(self, sizes: Mapping[BlobId, int]) -> list[BlobId]:
         """Return the blobs whose file is present, but is not known to have the given size."""
         return await self._scanning.submit(
@@ -434,14 +472,16 @@ class BlobDirectory:
         )
 
     def _is_wrong_sized(self, blob_id: BlobId, size_bytes: int) -> bool:
-        try:
-            return self._disk.size(blob_path(self._directory, blob_id)) != size_bytes
-        except FileNotFoundError:
-            return False
-        except OSError as error:
-            if shortage := shortage_of(error):
-                raise shortage from error
-            return True  # A crash can also leave a name whose inode is damaged.
+        is_damaged = False
+        for path in blob_paths(self._directory, blob_id):
+            try:
+                return self._disk.size(path) != size_bytes
+            except OSError as error:
+                if shortage := shortage_of(error):
+                    raise shortage from error
+                # A crash can also leave a name whose inode is damaged.
+                is_damaged |= not isinstance(error, FileNotFoundError)
+        return is_damaged
 
     async def scan(self, names: Sequence[str] = FAN_OUT) -> list[SortedIds]:
         """Return the ids in each of the subdirectories ``names``. Their entries are durable."""
@@ -450,7 +490,7 @@ class BlobDirectory:
     def _scan(self, name: str) -> SortedIds:
         path = f"{self._directory}/{name}"
         try:
-            found = [blob_id_of_name(file_name) for file_name in self._disk.listing(path)]
+            found = [blob_id_of_name(file_name) for file_name in self._blob_names(path)]
         except OSError:
             # The fsync stops the process if the directory is missing, but not if it is unreadable.
             self._sync_directory(path)
@@ -485,7 +525,8 @@ class BlobDirectory:
         root = f"{self._directory}/{TEMPORARY}"
         for token in self._disk.listing(root):
             path = f"{root}/{token}"
-            if token == self._token or not self._disk.is_directory(path):
+            is_other = token != self._token and is_present(self._disk, path)
+            if not (is_other and self._disk.is_directory(path)):
                 continue
             try:
                 lock = self._disk.lock(path + ".lock")
@@ -499,10 +540,13 @@ class BlobDirectory:
 
     def _remove_temporary_directory(self, path: str, lock: Lock) -> int:
         names = self._disk.listing(path)
-        for name in names:
-            if not self._partials.keep(f"{path}/{name}"):
-                self._disk.unlink(f"{path}/{name}")
-        self._disk.rmdir(path)
+        for file in (f"{path}/{name}" for name in names):
+            if is_present(self._disk, file) and not self._partials.keep(file):
+                self._disk.unlink(file)
+        if self._disk.listing(path):  # Only a repair of the file system removes a damaged inode.
+            self._disk.rename(path, f"{self._directory}/{QUARANTINE}/{self._new_name()}")
+        else:
+            self._disk.rmdir(path)
         self._unlink_if_there(path + ".lock")
         lock.close()
         return len(names)

@@ -1,6 +1,7 @@
 """The layout of the blob directory.
 
-- ``00`` .. ``ff``: one file per blob, named by the id in hex, under the id's last byte.
+- ``00`` .. ``ff``: one file per blob, named by the id in hex, under the id's last byte. A
+  replica whose name is taken by a file with a damaged inode is called ``ID.new``.
 - ``tmp/TOKEN/``: files that one process is writing or unlinking. The process holds
   ``tmp/TOKEN.lock`` while it lives.
 - ``begun/``: partial downloads (``partial``).
@@ -27,6 +28,7 @@ TEMPORARY: Final = "tmp"
 QUARANTINE: Final = "quarantine"
 PINS: Final = "pins"
 BEGUN: Final = "begun"
+SECOND_SUFFIX: Final = ".new"
 FAN_OUT: Final = tuple(f"{number:02x}" for number in range(256))
 _NAME_LENGTH: Final = 2 * BLOB_ID_BYTES
 
@@ -85,8 +87,15 @@ def blob_path(directory: str, blob_id: BlobId) -> str:
     return f"{blob_directory(directory, blob_id)}/{blob_id.hex()}"
 
 
+def blob_paths(directory: str, blob_id: BlobId) -> tuple[str, str]:
+    """Return both paths that the file of ``blob_id`` may have, the usual one first."""
+    path = blob_path(directory, blob_id)
+    return path, path + SECOND_SUFFIX
+
+
 def blob_id_of_name(name: str) -> BlobId | None:
     """Parse a file name as a blob id. Return None for any other name."""
+    name = name.removesuffix(SECOND_SUFFIX)
     if len(name) != _NAME_LENGTH or name != name.lower():
         return None
     try:

@@ -84,7 +84,8 @@ class PartialDownloads:
 
     def remove_stale(self, but: Collection[BlobId]) -> int:
         """Delete the files that are unchanged since the last call, and return their number."""
-        names = self._disk.listing(f"{self._directory}/{BEGUN}")
+        listed = self._disk.listing(f"{self._directory}/{BEGUN}")
+        names = (name for name in listed if is_present(self._disk, self._path(name)))
         found = frozenset((name, self._size(self._path(name))) for name in names)
         stale = {
             (name, size)
@@ -104,7 +105,7 @@ class PartialDownloads:
 
     def _size(self, path: str) -> int:
         try:
-            return self._disk.size(path)
+            return self._disk.size(path) if is_present(self._disk, path) else 0
         except FileNotFoundError:
             return 0
 

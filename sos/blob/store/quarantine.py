@@ -12,12 +12,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import count, takewhile
+from itertools import count, filterfalse, takewhile
 from typing import NamedTuple
 
-from sos.blob.store.layout import QUARANTINE, blob_id_of_name, blob_path, is_present
+from sos.blob.store.layout import QUARANTINE, blob_id_of_name, is_present
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk_interface import Disk
+from sos.host.storage.io_errors import has_damaged_inode
 
 
 class QuarantinedFile(NamedTuple):
@@ -37,22 +38,23 @@ class Quarantine:
         self._blobs = directory
         self._directory = f"{directory}/{QUARANTINE}"
 
-    def take(self, blob_id: BlobId) -> None:
-        """Move the file of ``blob_id`` here. Raises: FileNotFoundError, OSError, FatalStop."""
+    def take(self, blob_id: BlobId, source: str) -> None:
+        """Move a file of ``blob_id`` here. Raises: FileNotFoundError, OSError, FatalStop."""
         # An operator may have moved or deleted the directory.
         if not is_present(self._disk, self._directory):
             with suppress(FileExistsError):
                 self._disk.mkdir(self._directory)
             self._disk.fsync_directory(self._blobs)
-        unused_path = next(
-            path for path in self._paths(blob_id) if not is_present(self._disk, path)
-        )
-        self._disk.rename(blob_path(self._blobs, blob_id), unused_path)
+        self._disk.rename(source, next(filterfalse(self._is_taken, self._paths(blob_id))))
         self._disk.fsync_directory(self._directory)
 
     def of(self, blob_id: BlobId) -> Iterator[str]:
         """Iterate over the quarantined files of one blob."""
-        return takewhile(partial(is_present, self._disk), self._paths(blob_id))
+        paths = takewhile(self._is_taken, self._paths(blob_id))
+        return filter(partial(is_present, self._disk), paths)
+
+    def _is_taken(self, path: str) -> bool:
+        return has_damaged_inode(self._disk, path) or self._disk.exists(path)
 
     def _paths(self, blob_id: BlobId) -> Iterator[str]:
         return (f"{self._directory}/{number:08d}.{blob_id.hex()}" for number in count(1))
@@ -65,7 +67,7 @@ class Quarantine:
         )
         for name in reversed(names):
             blob = blob_id_of_name(name.rpartition(".")[2])
-            if blob is not None:
+            if blob is not None and is_present(self._disk, f"{self._directory}/{name}"):
                 found.append(QuarantinedFile(blob, name))
         return found
 

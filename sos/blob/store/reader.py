@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
+from contextlib import suppress
 from typing import Final
 
 from sos.base.checksum import combine_crc64nvme
@@ -21,11 +22,12 @@ from sos.blob.store.format import (
     decode_table,
     file_bytes,
 )
+from sos.blob.store.layout import blob_paths
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.cached_disk import CachedFile
 from sos.host.storage.disk import SystemFile
 from sos.host.storage.disk_interface import Disk, File
-from sos.host.storage.io_errors import is_disk_fault
+from sos.host.storage.io_errors import has_damaged_inode, is_disk_fault
 
 # A file of at most one block is read completely by the job that opens it.
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
@@ -34,6 +36,10 @@ _TAIL_BYTES: Final = 8 * KIB  # The first read covers the table and footer of a 
 
 class Unreadable(Unavailable):
     """The file exists but cannot be read, for example due to permissions. It may be intact."""
+
+
+class DamagedInode(FileNotFoundError):
+    """The replica is damaged, and cannot be quarantined. A lookup continues on the other disks."""
 
 
 def read_pooled(file: File, count: int, offset: int, *, is_direct: bool) -> memoryview:
@@ -169,6 +175,24 @@ class OpenedFile:
 
     def close(self) -> None:
         self._file.close()
+
+
+def open_replica(
+    disk: Disk, directory: str, blob_id: BlobId, *, from_disk: bool = False, is_direct: bool = False
+) -> OpenedFile:
+    """Open a blob's file under either name. Raises: as ``OpenedFile``, and DamagedInode."""
+    path, second_path = blob_paths(directory, blob_id)
+    try:
+        return OpenedFile(disk, path, blob_id, from_disk=from_disk, is_direct=is_direct)
+    except (FileNotFoundError, Corruption) as error:
+        is_missing = isinstance(error, FileNotFoundError)
+        if not is_missing and not has_damaged_inode(disk, path):
+            raise
+        with suppress(FileNotFoundError):
+            return OpenedFile(disk, second_path, blob_id, from_disk=from_disk, is_direct=is_direct)
+        if is_missing:
+            raise
+        raise DamagedInode(str(error)) from error
 
 
 class BlobFile:

@@ -18,8 +18,7 @@ from sos.base.limits import BLOCK_BYTES, MIB
 from sos.base.values import value
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.format import file_bytes
-from sos.blob.store.layout import blob_path
-from sos.blob.store.reader import OpenedFile, Unreadable
+from sos.blob.store.reader import DamagedInode, Unreadable, open_replica
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.disk_interface import Disk
@@ -54,6 +53,7 @@ class Checked:
     expected: Expected
     state: ReplicaState
     why: str = ""
+    is_absent: bool = False  # The disk has no usable file, so another disk may have the blob.
 
 
 def check_slices(
@@ -64,7 +64,7 @@ def check_slices(
     Raises: FileNotFoundError, Corruption, Unreadable, Unavailable (no descriptors or memory).
     """
     blob_id = expected.blob_id
-    opened = OpenedFile(disk, blob_path(directory, blob_id), blob_id, from_disk=True)
+    opened = open_replica(disk, directory, blob_id, from_disk=True)
     try:
         layout = opened.layout
         actual = (layout.size_bytes, layout.crc64.to_bytes(8, "big"))
@@ -102,10 +102,12 @@ def result_of_error(
     expected: Expected, error: FileNotFoundError | Corruption | Unreadable
 ) -> Checked:
     """Convert an error from ``check_slices`` to a result."""
-    if isinstance(error, FileNotFoundError):
-        return Checked(expected=expected, state=ReplicaState.MISSING, why="the file is missing")
-    state = ReplicaState.DAMAGED if isinstance(error, Corruption) else ReplicaState.UNREADABLE
-    return Checked(expected=expected, state=state, why=str(error))
+    state = ReplicaState.UNREADABLE if isinstance(error, Unreadable) else ReplicaState.DAMAGED
+    why = str(error)
+    if (is_absent := isinstance(error, FileNotFoundError)) and not isinstance(error, DamagedInode):
+        state = ReplicaState.MISSING
+        why = "the file is missing"
+    return Checked(expected=expected, state=state, why=why, is_absent=is_absent)
 
 
 class Checker(Protocol):

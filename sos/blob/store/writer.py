@@ -22,10 +22,11 @@ from sos.blob.store.buffer_ledger import UNCOUNTED, BufferLedger, Hold, release_
 from sos.blob.store.buffers import PAGE_BYTES, is_aligned
 from sos.blob.store.disk_threads import DiskLost, DiskThreads
 from sos.blob.store.format import BlockChecksums, Buffer, block_count, block_size, encode_tail
-from sos.blob.store.layout import blob_directory, blob_path
+from sos.blob.store.layout import blob_directory, blob_paths
 from sos.blob.store.partial import CorruptPartialDownload, PartialDownloads, download_name
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk_interface import Disk, File
+from sos.host.storage.io_errors import has_damaged_inode, is_disk_fault
 
 FLUSH_BYTES: Final = 1 * MIB  # A smaller body is written, synced and renamed in one thread job.
 _LATER_FLUSH_BYTES: Final = 3 * MIB  # After the first block, blocks share a thread job.
@@ -78,6 +79,17 @@ class Spool:
     check_space: Callable[[BlobId | None, Claim, int, int], None]
     partials: PartialDownloads
     undiscarded: deque[str] = field(default_factory=deque)
+    damaged: set[BlobId] = field(default_factory=set)  # The blobs with a known damaged inode.
+
+    def place(self, temporary: str, blob_id: BlobId) -> None:
+        """Rename a finished file to the name of its blob. Raises: OSError."""
+        path, second_path = blob_paths(self.directory, blob_id)
+        try:
+            self.disk.rename(temporary, second_path if blob_id in self.damaged else path)
+        except OSError as error:
+            if not (is_disk_fault(error) and has_damaged_inode(self.disk, path)):
+                raise
+            self.disk.rename(temporary, second_path)
 
     def discard(self, path: str) -> None:
         """Unlink a temporary file, from any thread. On failure, queue it in ``undiscarded``."""
@@ -400,7 +412,7 @@ class BlobSink:
             self._file.fsync()
             hit("put.spool.synced")
             with disk.syncing_directory(blob_directory(directory, self._blob_id)):
-                disk.rename(self._temporary, blob_path(directory, self._blob_id))
+                self._spool.place(self._temporary, self._blob_id)
                 self._temporary = ""
                 hit("put.blob.renamed")
             hit("put.blob.dirsynced")

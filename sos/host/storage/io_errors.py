@@ -16,6 +16,7 @@ from sos.base.errors import (
     FatalStop,
     StartRefused,
 )
+from sos.host.storage.disk_interface import Disk
 
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 
@@ -64,12 +65,36 @@ def is_disk_fault(error: BaseException | None) -> bool:
     return isinstance(error, OSError) and error.errno in DISK_FAULT_ERRNOS
 
 
+def has_damaged_inode(disk: Disk, path: str) -> bool:
+    """Whether even the lookup of ``path`` meets a disk fault. Raises: OSError for a shortage.
+
+    No call can read, rename, replace or unlink such a file.
+    """
+    try:
+        disk.exists(path)
+    except OSError as error:
+        if is_disk_fault(error):
+            return True
+        raise
+    return False
+
+
 def start_refusal(path: str, error: OSError) -> StartRefused | None:
     """The startup error for data directory ``path`` if its disk is full or failing, else None."""
     if is_no_space(error):
         reason = "no space is left on its disk; free some, then start again: nothing is lost"
         return StartRefused(f"--data {path}: {reason}", exit_code=EXIT_DISK)
     return disk_fault_refusal(path) if is_disk_fault(error) else None
+
+
+@contextmanager
+def refusing_unreadable(path: str) -> Iterator[None]:
+    """Convert an OSError from reading the data directory ``path`` to StartRefused."""
+    try:
+        yield
+    except OSError as error:
+        unread = StartRefused(f"--data {path}: cannot be read: {error.strerror}")
+        raise start_refusal(path, error) or unread from error
 
 
 def disk_fault_refusal(path: str) -> StartRefused:

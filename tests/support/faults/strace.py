@@ -40,6 +40,21 @@ def only_path(data: Path, name: str) -> list[str]:
     return [word for path in (str(data / name), *anchored) for word in ("-P", path)]
 
 
+def with_damaged_inodes(*paths: Path) -> tuple[str, ...]:
+    """Return a command prefix under which every call that names one of ``paths`` fails with EIO.
+
+    A path may lie up to three levels below its node's data directory.
+    """
+    only = [
+        word
+        for path in paths
+        for data in (path.parent, path.parents[1], path.parents[2])
+        for word in only_path(data, str(path.relative_to(data)))
+    ]
+    rule = ("-e", "trace=%file", "-e", "inject=%file:error=EIO")
+    return ("strace", "-D", "-f", "-qq", "--seccomp-bpf", "-o", os.devnull, *only, *rule)
+
+
 @contextmanager
 def injected(pid: int, inject: str, *, path: Path | None = None) -> Iterator[Injection]:
     """Apply ``strace -e inject=INJECT`` to all threads of ``pid`` within the block.
