@@ -45,9 +45,11 @@ from sos.config.rendering import toml_value
 from sos.config.restored_settings import recorded_restrictions
 from sos.config.secret_files import read_cluster_key, read_secret_file
 from sos.config.secret_text import without_keys
+from sos.host.filesystem.lookup import name_exists
 from sos.host.memory.memory_budget import gateways_for, memory_bytes
 from sos.host.platform import can_supervise, needs_linux, needs_supervisor
 from sos.host.storage.atomic_file import decode_document
+from sos.host.storage.io_errors import is_disk_fault, refusing_unreadable
 from sos.net.address import ADMIN_DEFAULT, ANY_HOSTS, Address, is_loopback
 
 NODE_PORT_DEFAULT: Final = 9300
@@ -155,7 +157,8 @@ def _assemble_node(draft: Draft, *, cores: int) -> NodeConfig | None:
         return None
     if draft.is_missing("node", "name"):
         try:
-            name = default_name(given.get("data", ""), has_peers=bool(seeds or join))
+            with refusing_unreadable(data := given.get("data", "")):
+                name = default_name(data, has_peers=bool(seeds or join))
         except ValueError as error:
             problems.append(f"--name is missing: {error}")
     _check_seeds(name, seeds, problems)
@@ -501,7 +504,7 @@ def default_name(data: str, *, has_peers: bool) -> str:
 
     A name is never guessed for a used directory: a damaged member would rebuild under that name.
 
-    Raises: ValueError that says why the name must be given.
+    Raises: ValueError that says why the name must be given, and OSError for a disk fault.
     """
     if data and (name := _recorded_name(data)):
         return name
@@ -522,7 +525,9 @@ def _recorded_name(data: str) -> str:
     try:
         with open(os.path.join(data, "identity"), "rb") as stream:
             document = decode_document(stream.read(_IDENTITY_BYTES_MAX))
-    except OSError, ValueError:
+    except (OSError, ValueError) as error:
+        if is_disk_fault(error):
+            raise
         return ""
     name = str((document or {}).get("name", ""))
     return name if NAME_PATTERN.match(name) else ""
@@ -532,4 +537,4 @@ def _is_file_or_nonempty_directory(path: str) -> bool:
     try:
         return bool(os.listdir(path))
     except OSError:
-        return os.path.lexists(path)
+        return name_exists(path)

@@ -30,6 +30,7 @@ from sos.config.model import Config
 from sos.host.filesystem.path_events import PathEvents
 from sos.host.imports import preload
 from sos.host.storage.disk import DirectoryMark
+from sos.host.storage.io_errors import is_disk_fault
 from sos.node.startup.inheritance import from_plain, to_plain
 from sos.node.startup.launcher import PORT_FLAGS, SharedPorts, SystemLauncher
 from sos.node.supervision.disk_errors import has_space_again, record_disk_error
@@ -160,7 +161,11 @@ def _supervise_drive(path: str, supervision: SupervisorLoop) -> int:
 
     def check() -> float:
         events.clear()
-        if not supervision.is_finishing and not is_drive(path):
+        try:
+            is_lost = not is_drive(path)
+        except OSError as error:
+            is_lost = is_disk_fault(error)
+        if is_lost and not supervision.is_finishing:
             supervision.finish(EXIT_DISK)
         return events.poll_s
 

@@ -17,6 +17,7 @@ from sos.cli.target.directories import DEMO_STATE_FILE
 from sos.config.data_path import check_data_path
 from sos.config.loader import load
 from sos.config.model import Config
+from sos.host.filesystem.lookup import name_exists
 from sos.host.storage.atomic_file import write_file
 from sos.host.storage.disk import SystemDisk
 from sos.node.startup.launcher import prepare_directory
@@ -38,7 +39,7 @@ _PASSED_ENV: Final = ("SOS_ROOT_", "SOS_LOG_LEVEL", "SOS_REGION", "SOS_TEST_", "
 def preparing(directory: str, count: int) -> Iterator[None]:
     """Create the demo's directory. If the block raises StartRefused, remove what is new."""
     state_path = os.path.join(directory, DEMO_STATE_FILE)
-    is_first = not os.path.exists(state_path)
+    is_first = not name_exists(state_path)
     problems, _ = check_data_path(os.path.abspath(directory), ())
     if is_first and problems:
         raise StartRefused("; ".join(problems))
@@ -106,7 +107,7 @@ class _SavedState:
 
 def _load_or_create_state(count: int, directory: str) -> _SavedState:
     path = os.path.join(directory, DEMO_STATE_FILE)
-    if os.path.exists(path):
+    if name_exists(path):
         try:
             with open(path, encoding="utf-8") as stream:
                 document = json.load(stream)

@@ -544,13 +544,12 @@ def lock_stopped(disk: Disk, path: str) -> Lock:
 
     Raises: StartRefused.
     """
-    if disk.is_directory(path or "."):
-        try:
-            names = disk.listing(path or ".")
-        except OSError as error:
-            raise StartRefused(f"data directory {path} cannot be read: {error.strerror}") from error
-        if IDENTITY_NAME not in names and LOCK_NAME not in names:
-            raise StartRefused(f"{path!r} is not a data directory: it has no identity")
+    try:
+        names = disk.listing(path or ".") if disk.is_directory(path or ".") else None
+    except OSError as error:
+        raise StartRefused(f"data directory {path} cannot be read: {error.strerror}") from error
+    if names is not None and IDENTITY_NAME not in names and LOCK_NAME not in names:
+        raise StartRefused(f"{path!r} is not a data directory: it has no identity")
     return lock_directory(disk, path)
 
 

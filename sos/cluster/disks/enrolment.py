@@ -52,7 +52,7 @@ def inspect(path: str, *, node: str, cluster: str | None) -> Marker | None:
             return marker
         if problem := missing_mount(path):
             raise DiskRefused(f"{problem}: mount it")
-        if os.path.lexists(path) and set(os.listdir(path)) - _HARMLESS_NAMES:
+        if lookup.name_exists(path) and set(os.listdir(path)) - _HARMLESS_NAMES:
             raise DiskRefused("is not empty and is not a disk of SOS: give an empty directory")
     except (OSError, Corruption) as error:
         raise DiskRefused(f"cannot be used: {describe(error)}") from error

@@ -45,18 +45,24 @@ def is_symlink(path: Path) -> bool:
 
 
 def name_exists(path: str | os.PathLike[str]) -> bool:
-    """Whether the anchored ``path`` exists. A link is not followed.
+    """Whether the anchored ``path`` has a ``visible_mode``. A link is not followed."""
+    return bool(visible_mode(anchored(path), os.lstat))
+
+
+def visible_mode(
+    path: str | os.PathLike[str], read_status: Callable[..., os.stat_result] | None = None
+) -> int:
+    """Return the ``st_mode`` of ``path``, or 0 if it is absent. By default, a link is followed.
 
     A disk fault or a resource shortage raises OSError. Any other error, such as denied access,
     counts as absence.
     """
     try:
-        os.lstat(anchored(path))
+        return _mode(read_status or os.stat, path) or 0
     except OSError as error:
         if error.errno in DISK_FAULT_ERRNOS or is_shortage(error):
             raise
-        return False
-    return True
+        return 0
 
 
 def glob(directory: Path, pattern: str) -> Iterator[Path]:
@@ -99,7 +105,7 @@ def _entries(directory: Path) -> list[os.DirEntry[str]]:
         return []
 
 
-def _mode(read_status: Callable[[Path], os.stat_result], path: Path) -> int | None:
+def _mode(read_status: Callable[..., os.stat_result], path: str | os.PathLike[str]) -> int | None:
     """Return the ``st_mode`` of ``path``, or None if it does not exist."""
     try:
         return read_status(path).st_mode

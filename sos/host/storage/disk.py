@@ -9,6 +9,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import stat
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -16,7 +17,7 @@ from typing import Final
 
 from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored
-from sos.host.filesystem.lookup import name_exists
+from sos.host.filesystem.lookup import name_exists, visible_mode
 from sos.host.storage.disk_interface import FileIdentity
 from sos.host.storage.io_errors import as_disk_full, lock_is_held, sync_failed
 from sos.host.storage.nowait_read import read_nowait
@@ -256,7 +257,7 @@ class SystemDiskReader:
         return name_exists(path)
 
     def is_directory(self, path: str) -> bool:
-        return os.path.isdir(anchored(path)) and not os.path.islink(anchored(path))
+        return stat.S_ISDIR(visible_mode(anchored(path), os.lstat))
 
     def change_stamp(self, path: str) -> tuple[int, int]:
         status = os.stat(anchored(path))

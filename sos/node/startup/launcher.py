@@ -32,7 +32,7 @@ from sos.host.imports import preload
 from sos.host.memory.memory_file import new_memory_file
 from sos.host.process.child import child_command
 from sos.host.process.fork import Process, can_fork, fork_main
-from sos.host.storage.io_errors import start_refusal
+from sos.host.storage.io_errors import refusing_unreadable, start_refusal
 from sos.host.storage.volumes import existing_parent, mount_id
 from sos.net.address import Address
 from sos.net.binding import open_listener, reachable_wildcard, wait_for_own_name
@@ -266,7 +266,9 @@ class SystemLauncher:
 
 def check_drive_record(config: Config) -> None:
     """Raise StartRefused if a single node has a drive's directory, or the reverse."""
-    if is_drive(config.node.data) != bool(config.drive):
+    with refusing_unreadable(config.node.data):
+        has_record = is_drive(config.node.data)
+    if has_record != bool(config.drive):
         alone = "is one of several drives: give all their paths, also that of a lost drive"
         raise StartRefused(f"{config.node.data} {'is gone' if config.drive else alone}")
 

@@ -19,8 +19,8 @@ from sos.base.errors import EXIT_DISK, StartRefused
 from sos.config.disk_sizes import disk_sizes
 from sos.config.model import Config
 from sos.host.filesystem import lookup
-from sos.host.storage.disk import free_bytes, preallocate
-from sos.host.storage.io_errors import is_no_space
+from sos.host.storage.disk import SystemDisk, free_bytes, preallocate
+from sos.host.storage.io_errors import has_damaged_inode, is_no_space
 
 SCRUB_NAME: Final = "scrub"  # The scrub's state file in blobs/. Removing it starts a new pass.
 _NOTE_NAME: Final = "disk-errors"
@@ -76,9 +76,10 @@ def has_space_again(config: Config) -> bool:
 
 
 def inaccessible_path(data: Path, mode: int) -> Path | None:
-    """A path needed at startup that fails ``os.access(path, mode)``, if any. Raises: OSError."""
+    """A path needed at startup to which ``mode`` access is denied, if any. Raises: OSError."""
     paths = (path for pattern in _STARTUP_PATHS for path in lookup.glob(data, pattern))
-    return next((path for path in paths if not os.access(path, mode)), None)
+    failing = (path for path in paths if not os.access(path, mode))
+    return next((path for path in failing if not has_damaged_inode(SystemDisk(), str(path))), None)
 
 
 def _lacks_space(directory: Path, size_bytes: int) -> bool:

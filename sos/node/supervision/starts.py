@@ -16,7 +16,7 @@ from sos.host.filesystem.lookup import name_exists
 from sos.host.memory.allocator import use_one_arena
 from sos.host.resources import raise_open_files_limit
 from sos.host.running_nodes import record_running_node
-from sos.host.storage.io_errors import start_refusal
+from sos.host.storage.io_errors import refusing_unreadable
 from sos.host.terminal import enable_log_colors
 from sos.net.address import local_address
 from sos.net.binding import open_listener
@@ -47,11 +47,8 @@ def prepare_start(config: Config) -> None:
 
 def check_conversion_finished(data: str) -> None:
     """Raise StartRefused if ``data`` may hold an unfinished conversion of a MinIO volume."""
-    try:
+    with refusing_unreadable(data):
         is_unfinished = name_exists(os.path.join(data, UNFINISHED_CONVERSION))
-    except OSError as error:
-        unread = StartRefused(f"--data {data}: cannot be read: {error.strerror}")
-        raise start_refusal(data, error) or unread from error
     if is_unfinished:
         raise StartRefused(
             f"{data} holds an unfinished conversion: start `sos minio server` with MinIO's own "

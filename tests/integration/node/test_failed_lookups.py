@@ -10,7 +10,7 @@ from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import MIB, check_all, content, make_bucket, put_ok
 from tests.support.faults.capabilities import needs
-from tests.support.faults.strace import only_path
+from tests.support.faults.strace import only_path, with_damaged_inodes
 
 pytestmark = needs("strace")
 NAMES = ["catalog/current", "journal/vote", "identity"]
@@ -90,3 +90,17 @@ def test_verify_names_the_disk_error(stopped, name):
     assert "Input/output error" in done.stdout + done.stderr
     assert "missing" not in done.stdout
     assert "Traceback" not in done.stderr
+
+
+def test_commands_name_the_error_of_a_damaged_inode(stopped):
+    (node,) = stopped.nodes
+    (segment, *_) = (node.data / "journal").glob("*.seg")
+
+    prefix = with_damaged_inodes(node.data / "identity")
+    served = run_sos("config", "check", str(node.data), prefix=prefix)
+    verified = run_sos("verify", str(node.data), prefix=with_damaged_inodes(segment))
+
+    assert (served.returncode, "I/O errors" in served.stderr) == (EXIT_DISK, True), served.stderr
+    assert verified.returncode == 1, verified.stderr
+    assert "Input/output error" in verified.stdout
+    assert "Traceback" not in verified.stderr
