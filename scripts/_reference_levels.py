@@ -9,7 +9,12 @@ from __future__ import annotations
 
 from _environment import fail
 
-from sos.base.features import LEVEL_DEFERRED_CLEANUP, LEVEL_TRANSACTIONS, LEVEL_TRUSTED_TIME
+from sos.base.features import (
+    LEVEL_DEFERRED_CLEANUP,
+    LEVEL_SAFE_DEFAULTS,
+    LEVEL_TRANSACTIONS,
+    LEVEL_TRUSTED_TIME,
+)
 from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.later_fields import EXTENDED_TAG, declared_levels, extended_levels
@@ -99,7 +104,9 @@ _ACTIONS = {
         "PutBucketSetting.if_document"
     ],
     "**Undo** in the console, a transaction with `undo`": [(EXTENDED_TAG, LEVEL_TRUSTED_TIME)],
-    "A webhook that is a queue, also from MinIO's variables": [(EXTENDED_TAG, LEVEL_TRUSTED_TIME)],
+    "A notification rule for `ObjectCreated:Post` without `Put`": [
+        (EXTENDED_TAG, LEVEL_SAFE_DEFAULTS)
+    ],
     "`sos cluster raise-level`": [
         (12, 12),
         (12, 15),
@@ -117,6 +124,9 @@ _ACTIONS = {
 _MEMBER_CHANGES = {"Adding a storage node, `sos member demote`": LEVEL_TRANSACTIONS}
 # The versions of RaiseLevel that no upgraded cluster proposes, and commands that await their level.
 _NOT_AFTER_UPGRADES = [
+    "DeleteBucket.keeps_events",
+    "PutBucketSetting.keeps_events",
+    "PutObject.is_form",
     "PutObjectAcl.is_correction",
     "TokenSeal.former_grants",
     (9, 5),

@@ -345,12 +345,12 @@ class WebhookStatus(Struct, frozen=True, kw_only=True):
     """The delivery to one webhook, over all buckets that name it. It omits the URL."""
 
     name: str
-    is_registered: bool = True  # False if buckets name a webhook that was removed.
+    is_registered: bool = True  # False for a removed webhook that is in use or has lost events.
     buckets: int = 0
     lag_s: int = 0  # The age of the oldest event that delivery has not passed.
     last_error: str | None = None  # None again after a successful delivery.
     failing_since_ms: int | None = None
-    gaps: int = 0  # How often events were trimmed before their delivery.
+    gaps: int = 0  # How often events were dropped before their delivery.
     last_gap_ms: int | None = None
     last_gap_age_s: int | None = None
     skipped: int = 0  # The events of arn:minio: rules that the receiver rejected.

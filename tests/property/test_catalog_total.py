@@ -953,7 +953,11 @@ commands: st.SearchStrategy[Command] = (
         ),
         st.builds(CreateBucket, access_key=access_keys, bucket=buckets, created_ms=numbers),
         st.builds(
-            DeleteBucket, access_key=access_keys, bucket=buckets, abandons_uploads=st.booleans()
+            DeleteBucket,
+            access_key=access_keys,
+            bucket=buckets,
+            abandons_uploads=st.booleans(),
+            keeps_events=st.booleans(),
         ),
         st.builds(ReportHolders, node=nodes, sequence=numbers, gained=many_blobs, lost=many_blobs),
         st.builds(RaiseGcWatermark, watermark_index=numbers),

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
 from sos.admin.operations.buckets import DeletionPosition, DeletionProgress
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
-from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
+from sos.base.errors import Conflict, FeatureNotEnabled, QueueFull, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.base.text.times import format_time
 from sos.base.timing.batch_size import batch_sizes
@@ -29,6 +30,7 @@ from sos.catalog.schema.snapshots.history import DeleteSnapshot, SetHistoryWindo
 from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.views import View
 from sos.cluster.time.trusted_clock import TrustedClock
+from sos.service.feed.waiting_events import keeping_events
 
 _STEP_VERSIONS: Final = 200  # the most that are read or deleted between two yields to Raft
 _REQUEST_STEPS: Final = 5
@@ -57,6 +59,7 @@ class BucketDeletion:
                 if position.bucket_id != str(bucket.bucket_id):
                     raise Conflict(f"{name} was deleted and created again: the new bucket is kept")
                 left = bucket.object_count + bucket.version_count
+                level = view.level()
                 if bucket.is_mirror:
                     raise Conflict(f"{name} is a mirror: run `sos mirror delete {name}` first")
                 if pinned_snapshots(view, bucket):
@@ -77,13 +80,22 @@ class BucketDeletion:
             elif not isinstance(command, DeleteBucket):
                 # If it is rejected, the loop retries it.
                 await self._catalog.propose(name, command)
-            elif await self._delete_bucket(command):
-                return DeletionProgress(name=name, state="deleted", position=position, left=0)
+            else:
+                try:
+                    command = await keeping_events(command, level, self._read)
+                except QueueFull:
+                    break  # The client asks again.
+                if await self._delete_bucket(command):
+                    return DeletionProgress(name=name, state="deleted", position=position, left=0)
         assert position is not None
         is_checking = left > 0 and has_lock(bucket) and not position.is_checked
         return DeletionProgress(
             name=name, state="checking" if is_checking else "deleting", position=position, left=left
         )
+
+    async def _read[T](self, query: Callable[[View], T]) -> T:
+        with await self._catalog.view() as view:
+            return query(view)
 
     def _check_locks(
         self, view: View, bucket: BucketRecord, position: DeletionPosition

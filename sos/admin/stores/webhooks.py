@@ -12,10 +12,8 @@ from sos.admin.operations.webhooks import AddedWebhook, WebhookRow
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.errors import Conflict, NotFound, Unavailable
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.feed.webhooks import webhook_names
-from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.feed.minio_rules import never_fires
 from sos.catalog.schema.feed.notifications import unpack_notifications
 from sos.catalog.schema.feed.webhooks import (
@@ -102,7 +100,6 @@ class Webhooks:
         with await self._catalog.view() as view:
             names = webhook_names(view)
             old = view.get(WEBHOOKS, name)
-            level = view.level()
         if name in names and not replaces:
             raise Conflict(f"the webhook {name} exists: --replace changes its URL and its secret")
         if name not in names and len(names) >= WEBHOOKS_MAX:
@@ -124,9 +121,6 @@ class Webhooks:
         target = WebhookTarget(url=url, secret=secret, auth_token=auth_token)
         if target == kept:
             return added
-        if broker_of(url) is not None and level < LEVEL_TRUSTED_TIME:
-            # The record has the old format, but an older leader could not send to a queue.
-            await self._catalog.propose("the webhooks", RaiseLevel(level=LEVEL_TRUSTED_TIME))
         plaintext = target.encode()
         record = WebhookRecord(
             name=name,

@@ -33,7 +33,7 @@ from sos.catalog.rules import (  # noqa: F401
     transaction,
     trusted_time,
 )
-from sos.catalog.rules.feed import changes, webhooks  # noqa: F401
+from sos.catalog.rules.feed import changes, deliveries, webhooks  # noqa: F401
 from sos.catalog.rules.history import (  # noqa: F401
     mirror_leases,
     schedules,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final, Protocol
 
+from sos.catalog.rules.feed.deliveries import delivery_writes
 from sos.catalog.rules.feed.feed_state import expire_events, setting_writes
-from sos.catalog.rules.feed.webhooks import delivery_writes
 from sos.catalog.rules.fencing import account_of, has_other_rights, is_outdated_identity
 from sos.catalog.rules.history.leased_snapshots import has_own_history, leased
 from sos.catalog.rules.history.trimming import snapshot_removal
@@ -172,7 +172,7 @@ def decide_delete_bucket(view: CatalogView, command: DeleteBucket, position: Pos
             writes.append(DeleteRow(table, key))
     if is_recording(bucket):
         writes.append(expire_events(bucket, position))
-        writes += delivery_writes(view, bucket.name, None, position)
+        writes += delivery_writes(view, bucket, None, position, keeps_events=command.keeps_events)
     if bucket.upload_count:
         ending = AbandonUploads if command.abandons_uploads else DropUploads
         writes.append(ending(bucket.bucket_id))
@@ -232,7 +232,9 @@ def decide_put_bucket_setting(
         bucket = replace(bucket, access_epoch=position.number)
     writes = setting_writes(bucket, setting, document, position)
     if setting is BucketSetting.NOTIFICATION:
-        writes += delivery_writes(view, bucket.name, document, position)
+        writes += delivery_writes(
+            view, bucket, document, position, keeps_events=command.keeps_events
+        )
     elif setting is BucketSetting.LIFECYCLE and document is None:
         # A client can cause this pause with a rollback, so a client must be able to end it.
         pause = view.get(LIFECYCLE_PAUSES, bucket.name)

@@ -95,7 +95,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
         lock=command.lock,
         encryption=command.encryption,
     )
-    placed = change.place(command.key, record)
+    placed = change.place(command.key, record, Cause.POST if command.is_form else Cause.PUT)
     if (refusal := change.quota_refusal()) is not None:
         return Decision(refusal)
     return Decision(stored(view, bucket, command.key, placed, position), change.writes(naming))

@@ -99,7 +99,8 @@ The tables are listed below as "name (key): value".
 - ``cluster_encryption`` (one row): The cluster's default encryption.
 - ``node_tls`` (one row): The number and phase of a key rotation. It exists once TLS is required.
 - ``webhooks``, ``webhook_names`` (name; one row): A webhook; the names of all webhooks.
-- ``deliveries`` (bucket name): Each webhook's position in the feed, last error and gaps.
+- ``deliveries`` (bucket name): Each webhook's position in the feed, last error and gaps,
+  and the former rules whose events wait. The empty name has the losses of ended deliveries.
 - ``placement`` (one row): The placement policy.
 - ``retirements`` (node): The intent to retire a drive.
 - ``rebalance_pass`` (one row): The position of the rebalancing pass.

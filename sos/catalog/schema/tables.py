@@ -208,7 +208,7 @@ WEBHOOK_NAMES: Final[Table[None, WebhookNames]] = declare_table(
     0x79, "webhook_names", WebhookNames, lives.LOCAL, secret=None, tag=151, key=lambda _: b"names"
 )
 
-# The key is the name of a bucket. A bucket without notification rules has no row.
+# The key is the name of a bucket. A name without rules or waiting events has no row.
 DELIVERIES: Final[Table[str, BucketDeliveries]] = declare_table(
     0x7C, "deliveries", BucketDeliveries, lives.DELIVERIES, secret=None, tag=160, key=str.encode
 )

@@ -15,7 +15,7 @@ from sos.base.values import value
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS, event_position, events_prefix
 from sos.catalog.schema.feed.changes import Event, EventPosition, FeedEntry, FeedRange, is_recording
 from sos.catalog.schema.feed.cursors import CursorCodec, CursorExpired
-from sos.catalog.schema.feed.webhooks import BucketDeliveries
+from sos.catalog.schema.feed.webhooks import BucketDeliveries, Period
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.tables import DELIVERIES
 from sos.catalog.store.seek import key_before
@@ -128,9 +128,20 @@ def read_events(
 
 def events_after(view: View, bucket: BucketRecord, after: EventPosition) -> Iterator[FeedEntry]:
     """Yield the stored events after a position, without checking for a gap."""
-    start = EVENTS.row_key((bucket.bucket_id, after)) + b"\0"
-    end = _visible_end(bucket)
-    for row_key, stored in view.scan_rows(events_prefix(bucket.bucket_id), start):
+    return _events_between(view, bucket.bucket_id, after, _visible_end(bucket))
+
+
+def events_of_period(view: View, period: Period, after: EventPosition) -> Iterator[FeedEntry]:
+    """Yield the kept events of a former period after a position."""
+    end = EVENTS.row_key((period.bucket_id, period.end))
+    return _events_between(view, period.bucket_id, max(after, period.floor), end)
+
+
+def _events_between(
+    view: View, bucket_id: int, after: EventPosition, end: bytes
+) -> Iterator[FeedEntry]:
+    start = EVENTS.row_key((bucket_id, after)) + b"\0"
+    for row_key, stored in view.scan_rows(events_prefix(bucket_id), start):
         event = EVENTS.decode(row_key, stored)
         if row_key >= end:
             return

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from itertools import chain
 from typing import Final, NamedTuple
 
 from sos.base.reporting.metrics import Metrics
 from sos.base.timing.clock import Clock
+from sos.catalog.rules.feed.deliveries import ended_totals
+from sos.catalog.rules.feed.feed_state import has_notifications
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, Delivery, WebhookRecord
 from sos.catalog.schema.tables import WEBHOOK_NAMES, WEBHOOKS
-from sos.catalog.store.changes import events_after, list_deliveries, oldest_position
+from sos.catalog.store.changes import (
+    events_after,
+    events_of_period,
+    list_deliveries,
+    oldest_position,
+)
 from sos.catalog.store.views import View
 from sos.net.queue_urls import broker_of
 from sos.status.status_types import WebhookStatus
@@ -21,7 +29,8 @@ _PAGE_ROWS: Final = 10
 
 class _Sample(NamedTuple):
     delivery: Delivery
-    lag_s: int
+    lag_s: int = 0
+    has_ended: bool = False
 
 
 class WebhookMonitor:
@@ -53,7 +62,7 @@ class WebhookMonitor:
         )
         metrics.gauges(
             "sos_webhook_last_gap_timestamp_seconds",
-            "Unix time at which the webhook last missed trimmed events, or 0",
+            "Unix time at which the webhook last missed events, or 0",
             ("webhook",),
             lambda: [
                 ((status.name,), (status.last_gap_ms or 0) / 1000) for status in self._statuses
@@ -61,20 +70,23 @@ class WebhookMonitor:
         )
         metrics.gauges(
             "sos_webhook_skipped_events",
-            "Events that the webhook rejected and SOS skipped, in the buckets that now use it",
+            "Events that the webhook rejected and SOS skipped",
             ("webhook",),
             lambda: [((status.name,), status.skipped) for status in self._statuses],
         )
 
     def refresh(self) -> list[WebhookStatus]:
-        """Return the webhooks that are registered or that a bucket names, sorted by name."""
+        """Return the webhooks that are registered, in use or have lost events, sorted by name."""
         now_ms = self._clock.wall_ms()
         with self._open_view() as view:
             self._sample_next_buckets(view, now_ms)
             row = view.get(WEBHOOK_NAMES, None)
             names = () if row is None else row.names
             registered = {name: view.get(WEBHOOKS, name) for name in names}
+            ended = ended_totals(view)
         by_webhook: dict[str, list[_Sample]] = defaultdict(list)
+        for total in ended:
+            by_webhook[total.webhook].append(_Sample(total, has_ended=True))
         for samples in self._samples.values():
             for sample in samples:
                 by_webhook[sample.delivery.webhook].append(sample)
@@ -110,11 +122,13 @@ class WebhookMonitor:
 
 def _sample(view: View, row: BucketDeliveries, now_ms: int) -> list[_Sample]:
     bucket = view.bucket(row.bucket)
-    assert bucket is not None, "a bucket's deliveries are deleted with it"
-    floor = oldest_position(view, bucket)
     samples = []
     for delivery in row.deliveries:
-        waiting = next(events_after(view, bucket, max(delivery.position, floor)), None)
+        position = delivery.position
+        events = [events_of_period(view, period, position) for period in row.former]
+        if bucket is not None and has_notifications(bucket):
+            events.append(events_after(view, bucket, max(position, oldest_position(view, bucket))))
+        waiting = next(chain(*events), None)
         lag_ms = 0 if waiting is None else max(0, now_ms - waiting.event.time_ms)
         samples.append(_Sample(delivery, lag_ms // 1000))
     return samples
@@ -131,7 +145,7 @@ def _summary(
         name=name,
         is_registered=record is not None,
         broker=None if record is None else broker_of(record.origin),
-        buckets=len(samples),
+        buckets=sum(not sample.has_ended for sample in samples),
         lag_s=max((sample.lag_s for sample in samples), default=0),
         last_error=None if longest is None else longest.error,
         failing_since_ms=None if longest is None else longest.failing_since_ms,

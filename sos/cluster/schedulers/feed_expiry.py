@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from sos.base.timing.clock import Clock
-from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, retention_s
+from sos.catalog.rules.feed.feed_state import (
+    feed_setting,
+    former_periods,
+    garbage_end,
+    recording_bucket,
+    retention_s,
+)
 from sos.catalog.rules.trusted_time import age_start_ms
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.feed.change_tables import FEEDS
@@ -16,13 +22,14 @@ from sos.catalog.schema.feed.changes import (
     TRIM_ROWS_MAX,
     EndFeedLease,
     EventPosition,
+    FeedEntry,
     FeedRange,
+    FeedSetting,
     TrimFeed,
 )
-from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import Done, Result
 from sos.catalog.schema.trusted_time import TOLERANCE_MS
-from sos.catalog.store.changes import events_after, feeds_from
+from sos.catalog.store.changes import events_after, events_of_period, feeds_from
 from sos.catalog.store.views import View
 from sos.cluster.schedulers.steps import StepWork
 from sos.cluster.time.trusted_clock import ClusterTime
@@ -81,15 +88,19 @@ class FeedExpiry:
         self, view: View, time: ClusterTime | None, bucket_id: int, feed: FeedRange
     ) -> _Command | None:
         bucket = recording_bucket(view, bucket_id, feed)
-        if bucket is None:
-            self._leases.pop(bucket_id, None)
-            return TrimFeed(bucket_id=bucket_id, through=feed.floor)
-        setting = feed_setting(view, bucket)
+        setting = FeedSetting() if bucket is None else feed_setting(view, bucket)
         if self._has_expired(bucket_id, setting.lease):
-            return EndFeedLease(bucket=bucket.name, lease=setting.lease)
-        if _has_discarded_events(view, bucket_id, feed):
-            return TrimFeed(bucket_id=bucket_id, through=feed.floor)
-        through = self._last_expired(view, bucket, feed, retention_s(bucket, setting) * 1000, time)
+            return EndFeedLease(bucket=feed.bucket, lease=setting.lease)
+        periods = former_periods(view, bucket_id, feed)
+        if (bucket is None and not periods) or _has_discarded_events(view, bucket_id, feed):
+            return TrimFeed(bucket_id=bucket_id, through=garbage_end(feed, periods))
+        events = [events_of_period(view, period, period.floor) for period in periods]
+        keeps_s = [period.keep_s for period in periods]
+        if bucket is not None:
+            events.append(events_after(view, bucket, feed.floor))
+            keeps_s.append(retention_s(bucket, setting))
+        keep_ms = (setting.keep_s or max(keeps_s)) * 1000
+        through = self._last_expired(view, chain(*events), keep_ms, time)
         return None if through is None else TrimFeed(bucket_id=bucket_id, through=through)
 
     def _has_expired(self, bucket_id: int, lease: int) -> bool:
@@ -103,12 +114,7 @@ class FeedExpiry:
         return now_s - since_s >= LEASE_S
 
     def _last_expired(
-        self,
-        view: View,
-        bucket: BucketRecord,
-        feed: FeedRange,
-        keep_ms: int,
-        time: ClusterTime | None,
+        self, view: View, events: Iterator[FeedEntry], keep_ms: int, time: ClusterTime | None
     ) -> EventPosition | None:
         """Return the end of the next batch of expired events. It never splits a transaction."""
         if time is None:
@@ -117,7 +123,7 @@ class FeedExpiry:
         expired_ms = min(self._clock.wall_ms(), time.earlier_ms) - keep_ms
         overdue_ms = expired_ms - min(keep_ms // 10, _SLACK_MS_MAX)
         last: EventPosition | None = None
-        for count, (position, event) in enumerate(events_after(view, bucket, feed.floor)):
+        for count, (position, event) in enumerate(events):
             continues_transaction = (
                 last is not None and event.in_transaction and position.number == last.number
             )
@@ -126,7 +132,7 @@ class FeedExpiry:
                 count >= TRIM_ROWS_MAX or _age_start_ms(view, event.time_ms, time) > due_ms
             ):
                 break
-            last = position
+            last = max(last or position, position)  # A period and the feed can share events.
         return last
 
 
@@ -144,4 +150,5 @@ def _age_start_ms(view: View, date_ms: int, time: ClusterTime) -> int:
 
 
 def _has_discarded_events(view: View, bucket_id: int, feed: FeedRange) -> bool:
-    return any(oldest <= feed.floor for oldest in view.event_positions(bucket_id, 1))
+    end = garbage_end(feed, former_periods(view, bucket_id, feed))
+    return any(oldest <= end for oldest in view.event_positions(bucket_id, 1))

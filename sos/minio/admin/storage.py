@@ -7,7 +7,9 @@ from typing import Annotated, Any, Literal, NamedTuple
 from msgspec import Meta
 
 from sos import __version__
+from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.schema.commands import SetBucketQuota
+from sos.catalog.schema.feed.webhooks import minio_arn
 from sos.catalog.schema.model import BucketRecord, Quota
 from sos.iam.scope import Scope
 from sos.link.protocol import NodeState
@@ -27,6 +29,7 @@ class ServerInfo(NamedTuple):
 
     usage: dict[str, Any]
     region: str
+    webhooks: tuple[str, ...]
 
     def document(self, state: NodeState, uptime_s: int) -> object:
         """Return the JSON of ``mc admin info``.
@@ -48,6 +51,7 @@ class ServerInfo(NamedTuple):
         return {
             "mode": "online",
             "region": self.region,
+            "sqsARN": [minio_arn(name, self.region) for name in self.webhooks],
             "deploymentID": state.cluster_id.hex(),
             "buckets": {"count": self.usage["bucketsCount"]},
             "objects": {"count": self.usage["objectsCount"]},
@@ -59,9 +63,9 @@ class ServerInfo(NamedTuple):
 
 @route("GET info", "ServerInfo", identities=False)
 def server_info(scope: Scope) -> ServerInfo:
-    """Return the usage and the region. Only the root account may make this call."""
+    """Return the usage, the region and the webhooks. Only the root account may make this call."""
     require_root_account(scope)
-    return ServerInfo(data_usage(scope), scope.view.formation().region)
+    return ServerInfo(data_usage(scope), scope.view.formation().region, webhook_names(scope.view))
 
 
 @route("GET datausageinfo", "DataUsageInfo", identities=False)

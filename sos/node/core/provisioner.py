@@ -6,40 +6,36 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import TYPE_CHECKING, assert_never
 
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.webhooks import Webhooks
-from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, OutcomeUnknown, Unavailable
+from sos.base.errors import NotFound, Unavailable
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.identity_draft import IdentityDraft
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command, CreateAccessKey, RevokeAccessKey, RotateRootKey
-from sos.catalog.schema.feed.webhooks import WebhookTarget
+from sos.catalog.schema.feed.webhooks import WebhookTarget, minio_arn
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.signers import operator_id
 from sos.cluster.local_member import LocalMember
 from sos.cluster.root_key_sync import RootKeySync
-from sos.config.model import Config, DeclaredWebhook, Provisioning
-from sos.net.queue_urls import broker_of
+from sos.config.model import Config, Provisioning
 from sos.node.core.listed_hosts import LastLogin
 from sos.node.core.provisioning_rules import (
     ISSUERS_IGNORED,
     ProvisioningRules,
     RootVerdict,
     ignores_issuers,
-    level_warnings,
     may_change_root,
     unchanged_buckets,
 )
 
 if TYPE_CHECKING:
     from sos.node.core.issuer_provisioner import IssuerProvisioner
-
-_RETRY_PERIOD_S: Final = 1.0
 
 
 class Provisioner:
@@ -65,7 +61,6 @@ class Provisioner:
         self._is_new_cluster = is_new_cluster
         self._issuers: IssuerProvisioner | None = None
         self._webhooks = Webhooks(member, clock)
-        self._deferred: list[DeclaredWebhook] = []  # Queues that wait for every member's upgrade.
 
     async def apply(self, wanted: Provisioning, config: Config) -> None:
         """Raises: StartRefused; Unavailable, OutcomeUnknown or Conflict, which need a retry."""
@@ -73,7 +68,7 @@ class Provisioner:
         encrypts = wanted.encrypts_by_default
         if encrypts is not None and encrypts != await self._buckets.has_default_encryption():
             await self._buckets.set_default_encryption(is_enabled=encrypts)
-        await self._set_webhooks(wanted, may_defer=not config.is_converting)
+        await self._set_webhooks(wanted)
         await self._set_issuers(wanted)
         for name, policy in wanted.buckets.items():
             if await self._buckets.create(name, policy=policy.encode()):
@@ -83,10 +78,8 @@ class Provisioner:
 
     async def complete(self) -> None:
         """Finish the steps that wait for other programs, while the node already serves."""
-        steps = [self._register_deferred(webhook) for webhook in self._deferred]
         if self._issuers is not None:
-            steps.append(self._issuers.complete())
-        await asyncio.gather(*steps)
+            await self._issuers.complete()
 
     async def _set_issuers(self, wanted: Provisioning) -> None:
         with await self._catalog.view() as view:
@@ -182,45 +175,29 @@ class Provisioner:
         if isinstance(result := await self._member.propose(command), Rejection):
             raise Unavailable(f"the change of the root key was rejected: {result.name}")
 
-    async def _set_webhooks(self, wanted: Provisioning, *, may_defer: bool) -> None:
+    async def _set_webhooks(self, wanted: Provisioning) -> None:
         with await self._catalog.view() as view:
             targets = self._rules.webhook_targets(view)
             withdrawn = self._rules.withdrawn_webhooks(view, wanted)
-            for warning in level_warnings(view, wanted):
-                log.warning("config.warning", text=warning)
         for name, warning in withdrawn.items():
             with suppress(NotFound):  # Members that start together remove the same webhooks.
                 await self._webhooks.remove(name, even_if_used=True)
             log.warning("config.warning", text=warning)
-        self._deferred = []
         for webhook in wanted.webhooks:
             secret = self._rules.signing_secret(webhook.name)
             target = WebhookTarget(url=webhook.url, secret=secret, auth_token=webhook.token)
             if targets.get(webhook.name) == target:
                 continue
-            try:
-                await self._register(webhook)
-            except FeatureNotEnabled:
-                if not may_defer or broker_of(webhook.url) is None:
-                    raise
-                self._deferred.append(webhook)
-                text = f"the webhook {webhook.name} waits until every member runs this release"
-                log.warning("config.warning", text=text)
-
-    async def _register_deferred(self, webhook: DeclaredWebhook) -> None:
-        while True:
-            await asyncio.sleep(_RETRY_PERIOD_S)
-            with suppress(Unavailable, OutcomeUnknown, Conflict):
-                await self._register(webhook)
-                return
-
-    async def _register(self, webhook: DeclaredWebhook) -> None:
-        await self._webhooks.add(
-            webhook.name,
-            webhook.url,
-            origin=webhook.origin,
-            secret=self._rules.signing_secret(webhook.name),
-            auth_token=webhook.token,
-            replaces=True,
-            keeps_secret=False,
-        )
+            await self._webhooks.add(
+                webhook.name,
+                webhook.url,
+                origin=webhook.origin,
+                secret=secret,
+                auth_token=webhook.token,
+                replaces=True,
+                keeps_secret=False,
+            )
+        if wanted.webhooks:
+            region = self._member.record.region
+            arns = " ".join(minio_arn(webhook.name, region) for webhook in wanted.webhooks)
+            log.info("core.minio.targets", text=f"SQS ARNs: {arns}")

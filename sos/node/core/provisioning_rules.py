@@ -13,8 +13,6 @@ from typing import Final
 
 from sos.admin.stores.object_acls import QUICK_ROWS, search_object_acls
 from sos.base.errors import StartRefused
-from sos.base.features import LEVEL_TRUSTED_TIME
-from sos.base.reporting.level_notice import last_release_lost
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.identity_reader import IdentityReader
 from sos.catalog.schema.feed.webhooks import WebhookTarget
@@ -27,7 +25,6 @@ from sos.cluster.node_tls.key_delivery import slow_hash
 from sos.config.master_key import MasterKeys
 from sos.config.model import ISSUER_TAG, Config, Provisioning
 from sos.config.root_keys_file import RootPair
-from sos.net.queue_urls import broker_of
 from sos.node.core.listed_hosts import LastLogin
 from sos.s3.access.exposure import ObjectAcls, exposure_of
 from sos.s3.access.policy.context import context_of_time
@@ -172,18 +169,6 @@ def ignores_issuers(view: View, wanted: Provisioning, *, is_new_cluster: bool) -
     if is_new_cluster and not any(view.buckets()):
         return False
     return not any(ISSUER_TAG in dict(issuer.tags) for issuer in IdentityReader(view).providers())
-
-
-def level_warnings(view: View, wanted: Provisioning) -> list[str]:
-    """Return a warning if a declared queue ends the way back to an older release."""
-    names = ", ".join(webhook.name for webhook in wanted.webhooks if broker_of(webhook.url))
-    release = last_release_lost(view.level(), LEVEL_TRUSTED_TIME)
-    if not (names and release):
-        return []
-    return [
-        f"creating a queue ({names}) raises the feature level, after which the store can no longer "
-        f"return to SOS {release}"
-    ]
 
 
 async def unchanged_buckets(store: ViewSource, wanted: Provisioning, now_ms: int) -> list[str]:

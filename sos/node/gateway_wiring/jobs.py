@@ -88,6 +88,7 @@ def open_jobs(
         master_keys=gateway.master_keys,
         metrics=metrics,
         render_event=webhook_body,
+        skips_unroutable=lambda _: False,
     )
 
     handlers = JobHandlers()

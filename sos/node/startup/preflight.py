@@ -297,7 +297,6 @@ def _examine_catalog(
     decisions = provisioning.ProvisioningRules(catalog, record, wrapper)
     with catalog.view() as view:
         found.warnings += decisions.withdrawn_webhooks(view, wanted).values()
-        found.warnings += provisioning.level_warnings(view, wanted)
     if config.secrets.root_access_key and config.secrets.root_secret_key:
         login = LastLogin(config) if config.hosts else None
         may_change = provisioning.may_change_root(config, member_count, has_drives=has_drives)

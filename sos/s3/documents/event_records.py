@@ -21,7 +21,6 @@ _UNKNOWN_ADDRESS: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
 def event_record(entry: FeedEntry, source: EventSource, configuration_id: str) -> dict[str, Any]:
     """Return one element of ``Records``. Every node renders the same record for an event."""
     event = entry.event
-    bucket = source.bucket
     formation = source.formation
     return {
         "eventVersion": "2.1",
@@ -36,9 +35,9 @@ def event_record(entry: FeedEntry, source: EventSource, configuration_id: str) -
             "s3SchemaVersion": "1.0",
             "configurationId": configuration_id,
             "bucket": {
-                "name": bucket.name,
-                "ownerIdentity": {"principalId": bucket.owner or formation.owner_id},
-                "arn": bucket_arn(bucket.name),
+                "name": source.bucket,
+                "ownerIdentity": {"principalId": source.owner or formation.owner_id},
+                "arn": bucket_arn(source.bucket),
             },
             "object": _object_fields(entry, formation.token_secret),
         },

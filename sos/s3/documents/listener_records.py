@@ -28,7 +28,7 @@ _WILDCARDS_MAX: Final = 16  # In one prefix or suffix.
 MINIO_TYPES: Final = re.compile(
     r"s3:(ObjectAccessed|Replication|ObjectRestore|ObjectTransition|Scanner):(\*|\w{1,64})"
     r"|s3:Bucket(Created|Removed)(:\*)?"
-    r"|s3:ObjectCreated:(Post|PutRetention|PutLegalHold|PutTagging|DeleteTagging)"
+    r"|s3:ObjectCreated:(PutRetention|PutLegalHold|PutTagging|DeleteTagging)"
 )
 
 

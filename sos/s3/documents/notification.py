@@ -34,8 +34,6 @@ _ROOT: Final = "NotificationConfiguration"
 _ID_CHARS_MAX: Final = 255
 _TAGS_MAX: Final = 64 * NOTIFICATION_RULES_MAX
 _EXCERPT_CHARS_MAX: Final = 120
-# The catalog stores a form upload as a put, so this type is accepted only beside that of a put.
-_POST: Final = "s3:ObjectCreated:Post"
 _MINIO_ALIASES: Final = {f"s3:{minio}": f"s3:{aws}" for aws, minio in TAG_NAMES.items()}
 
 
@@ -64,7 +62,7 @@ def parse_notification(data: bytes, *, minio_compat: bool) -> tuple[Notification
         message = f"A bucket can have at most {NOTIFICATION_RULES_MAX} notification configurations."
         raise InvalidArgument(_ROOT, message=message)
     rules = tuple(_parse_rule(node, minio_compat) for node in top)
-    names = {rule: _selected_names(rule.event_types) for rule in rules}
+    names = {rule: rule.names for rule in rules}
     for first, second in combinations(rules, 2):
         if first.minio_arn and first == second:
             # `mc event add --ignore-existing` recognizes this text.
@@ -117,10 +115,13 @@ def _parse_rule(node: XmlNode, minio_compat: bool) -> NotificationRule:
     if is_minio:
         for name, text in filters.items():
             check_wildcards(name, text)
-        return replace(rule, minio_arn=arn)  # As in MinIO, the id may stay empty.
-    # A generated id follows from the rule, so repeating a request stores the same document.
-    generated = hashlib.blake2b(pack_notifications((rule,)), digest_size=16).hexdigest()
-    return replace(rule, rule_id=rule_id or generated)
+        rule = replace(rule, minio_arn=arn)  # As in MinIO, the id may stay empty.
+    elif not rule_id:
+        # A generated id follows from the rule, so repeating a request stores the same document.
+        generated = hashlib.blake2b(pack_notifications((rule,)), digest_size=16).hexdigest()
+        rule = replace(rule, rule_id=generated)
+    names = rule.names
+    return replace(rule, omits_forms=EventName.PUT in names and EventName.POST not in names)
 
 
 def unknown_destination(arn: str) -> InvalidArgument:
@@ -136,17 +137,9 @@ def unknown_destination(arn: str) -> InvalidArgument:
     )
 
 
-def _selected_names(event_types: tuple[str, ...]) -> set[EventName]:
-    return {name for event_type in event_types for name in names_of_type(event_type)}
-
-
 def _check_event_types(event_types: tuple[str, ...], *, is_minio: bool) -> None:
     for event_type in event_types:
-        if event_type == _POST:
-            if EventName.PUT not in _selected_names(event_types):
-                message = f"SOS reports a form upload as s3:{EventName.PUT}. Add that event type."
-                raise InvalidArgument("Event", event_type, message=message)
-        elif not names_of_type(event_type) and not (is_minio and MINIO_TYPES.fullmatch(event_type)):
+        if not names_of_type(event_type) and not (is_minio and MINIO_TYPES.fullmatch(event_type)):
             groups = dict.fromkeys(f"s3:{name.partition(':')[0]}:*" for name in EventName)
             raise InvalidArgument(
                 "Event",

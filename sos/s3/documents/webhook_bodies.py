@@ -41,7 +41,7 @@ def _minio_body(entry: FeedEntry, source: EventSource) -> dict[str, Any]:
     if event.headers is not None:
         metadata = minio_metadata(event.headers)
         fields |= {"contentType": metadata["content-type"], "userMetadata": metadata}
-    return {"EventName": name, "Key": f"{source.bucket.name}/{event.key}", "Records": [record]}
+    return {"EventName": name, "Key": f"{source.bucket}/{event.key}", "Records": [record]}
 
 
 def _as_uuid(digits: str) -> str:

@@ -23,10 +23,12 @@ from sos.catalog.schema.buckets.website import pack_website
 from sos.catalog.schema.feed.notifications import (
     pack_notifications,
     unpack_notifications,
+    with_old_rules,
 )
 from sos.catalog.schema.model import BOUND_POLICY_START, CARRIED_POLICY_START, BucketSetting
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.encryption_default import BucketEncryption
+from sos.catalog.store.views import View
 from sos.s3.access.bucket_settings import (
     REMOVED,
     Ownership,
@@ -116,7 +118,6 @@ from sos.shared.lifecycle_document import PAUSED_HEADER, render_lifecycle
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from sos.catalog.store.views import View
     from sos.s3.access.authorize import Check
     from sos.s3.access.permissions import BucketRules
     from sos.s3.access.principal import Principal
@@ -465,6 +466,10 @@ class SettingHandlers:
                 await self._remove(exchange, bucket, operation.setting)
                 return Response(status=kind.put_status)
             await _check_webhooks(exchange, document)
+            previous = await self._buckets.find_setting_of(
+                exchange.session, bucket, operation.setting
+            )
+            document = with_old_rules(document, previous or b"", exchange.session.peek(View.level))
         if kind.check is not None:
             exchange.authorization.require(kind.check(document, bucket))
         await self._change(exchange, bucket, operation.setting, document)

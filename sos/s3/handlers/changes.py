@@ -123,7 +123,9 @@ class ChangeHandlers:
                         exchange.session, query, page, wait_s=ping_s, interrupt=interrupt
                     )
                 page = _page_of(result, exchange)
-                source = EventSource(bucket=page.bucket, formation=formation)
+                source = EventSource(
+                    bucket=page.bucket.name, owner=page.bucket.owner, formation=formation
+                )
                 yield render_lines(page.changes.entries, source)
         except (S3Error, NotAllowed, Unavailable, OutcomeUnknown) as error:
             log.info("s3.listener.ended", bucket=query.bucket, reason=str(error))

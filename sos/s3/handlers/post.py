@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
 
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
 from sos.base.names.bucket_names import is_bucket_name
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import Rejection
+from sos.catalog.store.views import View
 from sos.s3.access.policy.context import FORM
 from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.post_policy import (
@@ -156,6 +158,7 @@ class PostHandlers:
             headers=headers,
             tags=tags,
             lock=lock,
+            is_form=session.peek(View.level) >= LEVEL_SAFE_DEFAULTS,
             encryption=await self._defaults.for_write(
                 session, bucket, encryption, has_bucket_key=has_bucket_key
             ),

@@ -10,19 +10,20 @@ from typing import TYPE_CHECKING
 from sos.base.errors import FeatureNotEnabled, QueueFull
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.catalog.schema.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
-from sos.catalog.schema.model import CANONICAL_ID, AccountId, account_number
+from sos.catalog.schema.model import CANONICAL_ID, AccountId, BucketSetting, account_number
 from sos.catalog.schema.results import KeyPage, Rejection, VersionPage
 from sos.catalog.store.list_objects import scan_keys
 from sos.catalog.store.list_versions import scan_versions
+from sos.catalog.store.views import View
 from sos.service.catalog_access.session import conflict_attempts
+from sos.service.feed.waiting_events import keeping_events
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Set
 
     from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting, Versioning
+    from sos.catalog.schema.model import AccessKeyId, BucketRecord, Versioning
     from sos.catalog.schema.results import Result, VersionPosition
-    from sos.catalog.store.views import View
     from sos.service.catalog_access.session import CatalogSession
 
 
@@ -51,6 +52,7 @@ class BucketService:
     async def delete(self, session: CatalogSession, access_key: AccessKeyId, bucket: str) -> Result:
         """Delete ``bucket`` if it is empty."""
         command = DeleteBucket(access_key=access_key, bucket=bucket)
+        command = await keeping_events(command, session.peek(View.level), session.read)
         if session.peek(lambda view: _has_only_many_uploads(view.bucket(bucket))):
             # This flag raises the feature level and so prevents a downgrade; it is used only when
             # needed. While an older release runs, one command removes all uploads.
@@ -115,11 +117,12 @@ class BucketService:
         document: bytes | None,
     ) -> Result:
         """Set a configuration document, or remove it if ``document`` is None."""
-        return await session.propose(
-            PutBucketSetting(
-                access_key=access_key, bucket=bucket, setting=setting, document=document
-            )
+        command = PutBucketSetting(
+            access_key=access_key, bucket=bucket, setting=setting, document=document
         )
+        if setting is BucketSetting.NOTIFICATION:
+            command = await keeping_events(command, session.peek(View.level), session.read)
+        return await session.propose(command)
 
     async def update_setting(
         self,

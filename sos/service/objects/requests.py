@@ -63,6 +63,7 @@ class PutRequest(NamedTuple):
     # In all requests, only conditional writes have an invocation.
     invocation: Invocation | None = None
     encryption: EncryptionRequest | None = None
+    is_form: bool = False
 
 
 @value()

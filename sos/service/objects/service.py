@@ -150,6 +150,7 @@ class ObjectService:
                 tags=request.tags,
                 lock=request.lock,
                 encryption=encryption,
+                is_form=request.is_form,
             )
             attempt = invocations.of_put(request, digests, now_ms)
             result = await staged.commit(session, command, attempt)

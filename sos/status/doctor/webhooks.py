@@ -38,7 +38,7 @@ def check_webhooks(webhooks: list[WebhookStatus]) -> Iterator[Finding]:
     """
     for webhook in webhooks:
         behind = f"webhook {webhook.name} is {approximate_duration(webhook.lag_s)} behind"
-        if not webhook.is_registered:
+        if webhook.buckets and not webhook.is_registered:
             yield Finding(
                 severity=Severity.NOTE,
                 runbook=Runbook.WEBHOOK_BEHIND,
@@ -64,7 +64,7 @@ def check_webhooks(webhooks: list[WebhookStatus]) -> Iterator[Finding]:
             yield Finding(
                 severity=Severity.NOTE,
                 runbook=Runbook.WEBHOOK_GAP,
-                what=f"webhook {webhook.name} missed events that were trimmed before delivery",
+                what=f"webhook {webhook.name} missed events that were dropped before delivery",
                 do="compare the receiver's state with a listing of the bucket, which "
                 "`webhook.gap` in the leader's log names",
             )

@@ -27,3 +27,4 @@ class Failure(NamedTuple):
 
     reason: str
     status: int | None = None
+    is_unroutable: bool = False  # The broker works, but has no queue for the message.

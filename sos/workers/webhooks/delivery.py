@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import traceback
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -27,7 +28,7 @@ _RESTART_DELAY_S: Final = 5.0
 
 
 class DeliverEvents(Job[None, None], frozen=True):
-    """Runs while any bucket has notification rules."""
+    """Runs while any bucket has notification rules, or events of former rules wait."""
 
 
 class WebhookDelivery:
@@ -41,7 +42,10 @@ class WebhookDelivery:
         master_keys: KeyWrapper,
         metrics: Metrics,
         render_event: RenderEvent,
+        skips_unroutable: Callable[[str], bool],
     ) -> None:
+        """``skips_unroutable`` takes a webhook's name, and applies to arn:minio: rules."""
+        self._skips_unroutable = skips_unroutable
         self._access = access
         self._master_keys = master_keys
         self._render = render_event
@@ -55,7 +59,7 @@ class WebhookDelivery:
         )
 
     async def run(self, job: DeliverEvents, report: Report[None]) -> None:
-        """Deliver until no bucket has notification rules. Raises: Unavailable."""
+        """Deliver until the catalog lists no delivery. Raises: Unavailable."""
         running: dict[tuple[str, str], asyncio.Task[None]] = {}
         try:
             while True:
@@ -100,6 +104,7 @@ class WebhookDelivery:
             send=self._send,
             render=self._render,
             clock=self._clock,
+            skips_unroutable=self._skips_unroutable(webhook),
         )
         try:
             await subscription.run()

@@ -2,7 +2,8 @@
 
 An event is sent only after the webhook has accepted the one before it. The position is committed
 afterwards, so a new leader may repeat events but never skips one. Every attempt reads the catalog
-again, and so uses the current rules, URL and secret.
+again, and so uses the current URL and secret. An event follows the rules of its period, and the
+events of a deleted bucket precede those of the next bucket of that name.
 
 An arn:minio: rule makes one exception: an event that the receiver rejects is counted and skipped.
 """
@@ -11,8 +12,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +22,8 @@ from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import Clock
+from sos.catalog.rules.feed.feed_state import notification_document
+from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.schema.feed.changes import EventPosition, FeedEntry
 from sos.catalog.schema.feed.minio_rules import (
     REJECTION_STATUSES,
@@ -31,11 +35,11 @@ from sos.catalog.schema.feed.notifications import (
     NotificationRule,
     matching_rule,
     unpack_notifications,
+    webhooks_in,
 )
 from sos.catalog.schema.feed.webhooks import Delivery, RecordDelivery, WebhookRecord
-from sos.catalog.schema.model import BucketRecord, BucketSetting
-from sos.catalog.schema.tables import DELIVERIES, WEBHOOKS
-from sos.catalog.store.changes import events_after, oldest_position
+from sos.catalog.schema.tables import DELIVERIES, WEBHOOKS, WHOLE_CLUSTER
+from sos.catalog.store.changes import events_after, events_of_period, oldest_position
 from sos.catalog.store.views import View
 from sos.service.catalog_access.client import CatalogClient
 from sos.workers.webhooks.attempts import Failure, Message
@@ -46,6 +50,7 @@ RenderEvent = Callable[[FeedEntry, EventSource, NotificationRule], dict[str, Any
 COMMIT_PERIOD_S: Final = 1.0  # A new leader repeats the events of about this much time.
 BACK_OFF_S_MIN: Final = 0.25
 BACK_OFF_S_MAX: Final = 30.0
+_EXPIRED: Final = "events were trimmed before their delivery"
 _SCAN_ROWS_MAX: Final = 100  # The events that one step may filter out before it yields.
 
 
@@ -58,9 +63,10 @@ class _Step(NamedTuple):
 
     stored: Delivery
     position: EventPosition  # The position once the step is done.
-    is_gap: bool = False
+    gap: str = ""  # Why the events up to ``position`` are dropped.
     message: Message | None = None
     webhook: WebhookRecord | None = None
+    is_watched: bool = True  # Whether a change of the watched feed announces the next step.
 
 
 class Subscription:
@@ -75,6 +81,7 @@ class Subscription:
         send: Send,
         render: RenderEvent,
         clock: Clock,
+        skips_unroutable: bool,
     ) -> None:
         self._bucket = bucket
         self._webhook = webhook
@@ -82,7 +89,7 @@ class Subscription:
         self._send = send
         self._render = render
         self._clock = clock
-        self._bucket_id = 0
+        self._skips_unroutable = skips_unroutable
         self._position = EventPosition(0, 0)  # This runs ahead of the stored position.
         self._error: str | None = None
         self._backoff = Backoff(BACK_OFF_S_MIN, BACK_OFF_S_MAX)
@@ -90,16 +97,13 @@ class Subscription:
         self._changed = asyncio.Event()
 
     async def run(self) -> None:
-        """Deliver until the bucket is deleted or no longer names the webhook."""
-        bucket = self._access.peek(lambda view: view.bucket(self._bucket))
-        if bucket is None:
-            return
-        self._bucket_id = bucket.bucket_id
-        with self._access.feeds.watch(bucket.bucket_id, self._changed.set, is_urgent=False):
+        """Deliver until no event can follow, or until the bucket's name has another feed."""
+        bucket_id = self._access.peek(self._bucket_id)
+        with self._access.feeds.watch(bucket_id, self._changed.set, is_urgent=False):
             while True:
                 self._changed.clear()
                 try:
-                    if (step := self._access.peek(self._next_step)) is None:
+                    if (step := self._access.peek(partial(self._next_step, bucket_id))) is None:
                         return
                     await self._take(step)
                 except (Unavailable, OutcomeUnknown) as error:
@@ -107,10 +111,10 @@ class Subscription:
                     await asyncio.sleep(self._backoff.next_pause_s())
 
     async def _take(self, step: _Step) -> None:
-        if step.is_gap:
+        if step.gap:
             # The gap is committed before any later event is sent, so that no failover hides it.
             await self._commit(step.position, self._error or step.stored.error, ends_gap=True)
-            self._log(log.error, "webhook.gap", why="events were trimmed before their delivery")
+            self._log(log.error, "webhook.gap", why=step.gap)
             self._position = step.position
             return
         if step.message is not None and (error := await self._attempt(step.webhook, step.message)):
@@ -126,13 +130,15 @@ class Subscription:
         if not is_at_end:
             await asyncio.sleep(0)  # Let requests run.
             return
+        wait_s = None if is_committed and step.is_watched else COMMIT_PERIOD_S
         with suppress(TimeoutError):
-            async with asyncio.timeout(None if is_committed else COMMIT_PERIOD_S):
+            async with asyncio.timeout(wait_s):
                 await self._changed.wait()
 
     async def _handle_failure(self, step: _Step, message: Message, failure: Failure) -> None:
         """Skip a rejected event, or wait until the next attempt is due."""
-        if failure.status in message.skip_statuses:
+        is_unwanted = failure.is_unroutable and self._skips_unroutable and message.minio_event_name
+        if is_unwanted or failure.status in message.skip_statuses:
             # Like a gap, a skip is committed at once, so that no failover hides it.
             await self._commit(step.position, None, is_skip=True)
             self._log(log.warning, "webhook.skipped", key=message.key, why=failure.reason)
@@ -183,24 +189,54 @@ class Subscription:
         finally:
             self._commit_at_s = self._clock.monotonic() + COMMIT_PERIOD_S
 
-    def _next_step(self, view: View) -> _Step | None:
-        """Find the next step, or return None if the subscription has ended."""
+    def _bucket_id(self, view: View) -> int:
         bucket = view.bucket(self._bucket)
+        return 0 if bucket is None else bucket.bucket_id
+
+    def _next_step(self, bucket_id: int, view: View) -> _Step | None:
+        """Find the next step, or return None if the subscription has ended."""
         row = view.get(DELIVERIES, self._bucket)
-        stored = None if row is None else row.find(self._webhook)
-        if bucket is None or bucket.bucket_id != self._bucket_id or stored is None:
+        if row is None or (stored := row.find(self._webhook)) is None:
             return None
         position = self._position = max(self._position, stored.position)
+        bucket = view.bucket(self._bucket)
+        rules = notification_document(view, bucket)
+        if period := next((period for period in row.former if position < period.end), None):
+            if position < period.floor:
+                return _Step(stored, period.floor, gap=_EXPIRED)
+            events = events_of_period(view, period, position)
+            step = self._scan(view, stored, events, period.rules, period.owner)
+            if step.message and not step.webhook and self._is_abandoned(view, rules):
+                return _Step(stored, period.end, gap="the webhook and its rule were removed")
+            return _Step(stored, period.end) if step == _Step(stored, position) else step
+        if bucket is None or bucket.bucket_id != bucket_id or not rules:
+            # Once the position is committed, a new subscription can watch the new feed.
+            is_committed = stored.position == position
+            return None if is_committed else _Step(stored, position, is_watched=False)
         if position < (floor := oldest_position(view, bucket)):
-            return _Step(stored, floor, is_gap=True)
-        configuration = view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION)
-        rules = unpack_notifications(configuration or b"")
-        for entry in islice(events_after(view, bucket, position), _SCAN_ROWS_MAX):
+            return _Step(stored, floor, gap=_EXPIRED)
+        return self._scan(view, stored, events_after(view, bucket, position), rules, bucket.owner)
+
+    def _is_abandoned(self, view: View, rules: bytes) -> bool:
+        """Return whether the unregistered webhook is gone for good.
+
+        A restore omits all webhooks until they are registered again, and pauses lifecycle rules.
+        """
+        return self._webhook not in webhooks_in(rules) and not is_paused(view, WHOLE_CLUSTER)
+
+    def _scan(
+        self, view: View, stored: Delivery, events: Iterator[FeedEntry], document: bytes, owner: str
+    ) -> _Step:
+        """Return the step for the first of ``events`` that the rules in ``document`` select."""
+        rules = unpack_notifications(document)
+        position = self._position
+        for entry in islice(events, _SCAN_ROWS_MAX):
             rule = matching_rule(rules, self._webhook, entry.event)
             rule = rule or matching_minio_rule(rules, self._webhook, entry.event)
             if rule is not None:
                 self._position = position
-                message = _message(self._render, view, bucket, entry, rule)
+                source = EventSource(bucket=self._bucket, owner=owner, formation=view.formation())
+                message = _message(self._render, source, entry, rule)
                 webhook = view.get(WEBHOOKS, self._webhook)
                 return _Step(stored, entry.position, message=message, webhook=webhook)
             position = entry.position
@@ -211,14 +247,14 @@ class Subscription:
 
 
 def _message(
-    render: RenderEvent, view: View, bucket: BucketRecord, entry: FeedEntry, rule: NotificationRule
+    render: RenderEvent, source: EventSource, entry: FeedEntry, rule: NotificationRule
 ) -> Message:
     number, ordinal = entry.position
-    formation = view.formation()
-    message_id = f"evt_{formation.cluster_id.hex()[:16]}{number:016x}{ordinal:08x}"
-    document = render(entry, EventSource(bucket=bucket, formation=formation), rule)
+    message_id = f"evt_{source.formation.cluster_id.hex()[:16]}{number:016x}{ordinal:08x}"
+    entry = FeedEntry(entry.position, rule.reported(entry.event))
+    document = render(entry, source, rule)
     body = json.dumps(document, separators=(",", ":")).encode()
     if rule.minio_arn:
         name = f"s3:{minio_event_name(entry.event)}"
-        return Message(message_id, body, bucket.name, entry.event.key, REJECTION_STATUSES, name)
-    return Message(message_id, body, bucket.name, entry.event.key)
+        return Message(message_id, body, source.bucket, entry.event.key, REJECTION_STATUSES, name)
+    return Message(message_id, body, source.bucket, entry.event.key)

@@ -86,12 +86,13 @@ def s3(node):
 
 
 @pytest.fixture
-def name(s3):
+def name(node, s3):
     """The name of a new bucket, and of its webhook and topic."""
     name = f"queue-{next(NUMBERS)}"
     s3.create_bucket(Bucket=name)
     yield name
     notify(s3, name)
+    run(node, "webhook", "remove", name)  # This ends the delivery of the events that still wait.
 
 
 def secure_broker(kind, tmp_path_factory, certificates):

@@ -62,18 +62,20 @@ def s3(follower):
 @pytest.fixture
 def subscribe(follower, s3):
     """Creates a bucket that notifies new webhooks, given as NAME=URL. Returns their secrets."""
-    buckets = []
+    buckets = {}
 
     def create(bucket, rule=None, **urls):
         added = [run_json(follower, "webhook", "add", name, url) for name, url in urls.items()]
         s3.create_bucket(Bucket=bucket)
         notify(s3, bucket, *urls, **(rule or {}))
-        buckets.append(bucket)
+        buckets[bucket] = urls
         return [each["secret"] for each in added]
 
     yield create
-    for bucket in buckets:  # The receiver's port may be used again.
+    for bucket, names in buckets.items():  # The receiver's port may be used again.
         notify(s3, bucket)
+        for name in names:
+            run_json(follower, "webhook", "remove", name)
 
 
 def put(s3, bucket, *keys):
@@ -228,21 +230,28 @@ def test_deposed_leader_stops_and_the_new_one_delivers(cluster, follower, s3, su
 
 def test_new_leader_continues_at_the_committed_position(cluster, follower, s3):
     make_bucket(follower)
-    with Receiver() as receiver:
+    with Receiver() as receiver, Receiver(500) as of_deleted:
         run_json(follower, "webhook", "add", "failover", receiver.url)
         notify(s3, BUCKET, "failover")
         put_ok(follower, "done", b"")
         receiver.wait_for("done")
         receiver.answer = 500
         put_ok(follower, "pending", b"")
+        run_json(follower, "webhook", "add", "deleted", of_deleted.url)
+        s3.create_bucket(Bucket="deleted")
+        notify(s3, "deleted", "deleted")
+        put(s3, "deleted", "gone")
+        s3.delete_object(Bucket="deleted", Key="gone")
+        s3.delete_bucket(Bucket="deleted")
         # The error is committed together with the position before the failing event.
         wait_for_status(follower, "failover", lambda row: row["last_error"])
         cluster.leader().kill()
         seen = len(receiver.requests)
         put_ok(follower, "later", b"")
         until(lambda: len(receiver.requests) > seen, "the new leader sends", DEADLINE_S)
-        receiver.answer = 200
+        receiver.answer = of_deleted.answer = 200
         receiver.wait_for("later")
+        until(lambda: len(of_deleted.accepted_keys()) >= 2, "both events", DEADLINE_S)
         notify(s3, BUCKET)
 
     assert list(dict.fromkeys(receiver.accepted_keys())) == ["done", "pending", "later"]

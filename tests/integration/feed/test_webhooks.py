@@ -13,9 +13,10 @@ from tests.support.cluster.membership import address_of
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.operator import error_code, refusal, run, run_json, s3_client
 from tests.support.cluster.restores import admin_of, back_up, sos_json
+from tests.support.cluster.webhooks import Receiver, wait_for_status
 from tests.support.faults.recording_relay import RecordingRelay
 
-# No test here writes an object that a rule selects, so nothing is ever sent to this URL.
+# Nothing listens at this URL.
 URL = "http://user:hidden-password@127.0.0.1:9/hidden-path?token=hidden-token"
 SECRET = "whsec_" + base64.b64encode(b"hidden" * 5).decode()
 NUMBERS = itertools.count()
@@ -229,6 +230,11 @@ def test_restores_call_no_webhook_of_the_original(node, name, tmp_path):
     s3 = s3_client(node)
     configure(s3, name, queue(name))
     run_json(node, "webhook", "add", "topic", "kafka://user:hidden-password@127.0.0.1:9/topic")
+    s3.create_bucket(Bucket="deleted")
+    configure(s3, "deleted", queue("topic"))
+    s3.put_object(Bucket="deleted", Key="waiting")
+    s3.delete_object(Bucket="deleted", Key="waiting")
+    s3.delete_bucket(Bucket="deleted")
     back_up(node, tmp_path / "backup")
     files = [path for path in (tmp_path / "backup").rglob("*") if path.is_file()]
     assert not any(b"hidden-" in path.read_bytes() for path in files)
@@ -248,3 +254,7 @@ def test_restores_call_no_webhook_of_the_original(node, name, tmp_path):
         cluster.start()
         assert listed(new) == {}
         assert configuration_of(s3_client(new), name) == queue(name)
+        wait_for_status(new, "topic", lambda row: "not registered" in (row["last_error"] or ""))
+        with Receiver() as receiver:
+            run_json(new, "webhook", "add", "topic", receiver.url)
+            receiver.wait_for("waiting")

@@ -276,7 +276,6 @@ def test_accepted_losses_grant_nothing_and_are_replaced_once_sos_serves(tmp_path
         "no replication": "do without it",
         ":kafka": "MINIO_NOTIFY_KAFKA_BROKERS_App",
         ":redis": "MINIO_NOTIFY_WEBHOOK_ENDPOINT_NAME",
-        "form upload": "`mc event rm`",
     }
     server = filesystem_volume(tmp_path, files)
     assert_refused(server, losses, **webhook)
@@ -286,8 +285,11 @@ def test_accepted_losses_grant_nothing_and_are_replaced_once_sos_serves(tmp_path
         for name in ("ann", "limited", "orphan", "token", "ldap", "blank", "member", "of-root"):
             assert "InvalidAccessKeyId" in rights(server.store, name)
         assert server.status("/photos/cat") == 403
-        (rule,) = s3.get_bucket_notification_configuration(Bucket="photos")["QueueConfigurations"]
-        assert rule["Events"] == ["s3:ObjectRemoved:Delete"]
+        rules = s3.get_bucket_notification_configuration(Bucket="photos")["QueueConfigurations"]
+        assert [rule["Events"] for rule in rules] == [
+            ["s3:ObjectCreated:Post", "s3:ObjectCreated:Copy"],
+            ["s3:ObjectRemoved:Delete"],
+        ]
         replacements = """
             mc admin user svcacct add store ann --access-key token --secret-key token-secret
             mc anonymous set download store/photos

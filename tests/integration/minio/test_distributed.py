@@ -8,7 +8,7 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import ExitStack, chdir, suppress
+from contextlib import ExitStack, suppress
 
 import pytest
 from botocore.exceptions import ClientError
@@ -20,7 +20,6 @@ from tests.support.cluster.drives import Machine
 from tests.support.cluster.identity import aws_client
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.faults.points import armed
 from tests.support.s3.minio import MC, request
 from tests.support.s3.minio_container import KMS_KEY
@@ -327,12 +326,7 @@ def test_restored_node_takes_the_name_of_the_first_host(make_hosts, tmp_path, ha
         assert third.s3().get_object(Bucket="files", Key="later")["Body"].read() == BODY[::-1]
 
 
-def test_queue_waits_for_the_upgrade_and_doctor_names_the_host_without_its_library(
-    make_hosts, tmp_path
-):
-    def webhooks():
-        return json.loads(hosts[0].exec("webhook", "list", "--json").stdout or "[]")
-
+def test_doctor_names_the_host_without_the_library_of_a_queue(make_hosts):
     def findings(host):
         rows = json.loads(host.exec("doctor", "--json").stdout)
         return [row["what"] for row in rows if row["code"] == "queue-library-is-missing"]
@@ -349,25 +343,12 @@ def test_queue_waits_for_the_upgrade_and_doctor_names_the_host_without_its_libra
         site = host.log.with_name("sitecustomize.py")
         site.write_text(f"import sys\nsys.modules['{module}'] = None\n")
         variables.append({"PYTHONPATH": str(site.parent)})
-    (tmp_path / "old").mkdir()
-    with chdir(checkout(RELEASE_0_8_0, tmp_path / "old")):
-        restart(hosts)
-    hosts[0].wait_for_members(3)
-
-    hosts[0].start(hosts, **variables[0])
-    hosts[0].wait_for(READY)
-    hosts[0].wait_for_members(3)
-    hosts[0].s3().put_object(Bucket="files", Key="k")
-    assert "_.nats waits until every member runs this release" in hosts[0].log.read_text()
-    assert "the library nats-py is missing" in hosts[0].log.read_text()
-    assert (webhooks(), findings(hosts[0])) == ([], [])
-
-    # These hosts do not declare the queue, so only the first host's retry can register it.
-    for host, own in zip(hosts[1:], variables[1:], strict=True):
-        host.start(hosts, **own, MINIO_NOTIFY_NATS_ENABLE="invalid")
+    for host, own in zip(hosts, variables, strict=True):
+        host.start(hosts, **own)
+    for host in hosts:
         host.wait_for(READY)
         host.wait_for_members(3)
-    until(webhooks, "the queue is registered", DEADLINE_S)
+    assert "the library nats-py is missing" in hosts[0].log.read_text()
     lacking = name_of(json.loads(hosts[0].exec("status", "--json").stdout)["node"])
     for host in hosts:
         (finding,) = until(lambda host=host: findings(host), "the finding", DEADLINE_S)

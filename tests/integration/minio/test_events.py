@@ -294,3 +294,14 @@ def test_a_listener_needs_permission_for_the_text_before_a_wildcard(node, s3, na
         with closing(Call(node, name, [*ALL_EVENTS, ("prefix", prefix)])) as listener:
             listener.response.begin()
             assert listener.response.status == status
+
+
+def test_forced_removal_of_a_bucket_sends_every_deletion(
+    s3, name, receiver, mc_event, mc_variables
+):
+    keys = {str(number) for number in range(20)}
+    for key in keys:
+        s3.put_object(Bucket=name, Key=key)
+    mc_event("add", "--event", "delete")
+    subprocess.run([MC, "rb", "--force", f"sos/{name}"], env=mc_variables, check=True)
+    until(lambda: set(receiver.accepted_keys()) == keys, "every deletion", DEADLINE_S)

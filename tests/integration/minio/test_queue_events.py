@@ -212,18 +212,18 @@ def test_dead_broker_stops_no_start_and_gets_its_events_later(tmp_path):
         assert "removed the webhook _.amqp" in server.log
 
 
-def test_plan_and_start_say_that_a_queue_rules_out_the_previous_release(tmp_path):
+def test_queue_variable_keeps_the_way_back_to_an_older_release(tmp_path):
     nats = {"address": f"127.0.0.1:{free_ports(1)[0]}", "subject": "events"}
     variables = as_variables({"nats": nats})
-    warning = "(PRIMARY.nats) raises the feature level, after which the store can no longer return"
     server = Server(tmp_path, [tmp_path / "data"])
-    server.tree = checkout(RELEASE_0_8_0, tmp_path)
+    server.tree = older = checkout(RELEASE_0_8_0, tmp_path)
     with server.serving(**variables) as s3:
         s3.create_bucket(Bucket="photos")
 
     server.tree = REPOSITORY
-    assert warning in server.run("plan", **variables).stdout
     with server.serving(**variables):
-        assert warning in server.log
         mc(server.store, tmp_path, "mc event add store/photos arn:minio:sqs::PRIMARY:nats")
-    assert warning not in server.run("plan", **variables).stdout
+
+    server.tree = older
+    with server.serving(**variables) as s3:
+        s3.put_object(Bucket="photos", Key="cat")

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from sos.base.features import LEVEL, LEVEL_TEAMS, LEVEL_TRUSTED_TIME, LIMITS_BELOW
+from sos.base.features import LEVEL, LEVEL_TEAMS, LIMITS_BELOW
 from sos.catalog.store.checkpoints import read_records
 from tests.support.cluster import backups
 from tests.support.cluster.checkpoints import ALWAYS_SLOW, Writer
@@ -127,25 +127,6 @@ def test_rolling_upgrade_with_checkpoints_ends_with_raise_level(tmp_path, old):
                 assert s3.get_object(Bucket=LOAD_BUCKET, Key=key)["Body"].read() == body
         check_digests(cluster)
         stop_and_verify(cluster)
-
-
-def test_queue_is_refused_until_no_member_runs_0_8_0(tmp_path, old):
-    words = ("webhook", "create", "queue", "nats://127.0.0.1:9/unused")
-    with Cluster(tmp_path) as cluster:
-        start_released(cluster, old)
-        first, second, last = cluster.nodes
-        for node in (first, second):
-            stop(cluster, node)
-            start_upgraded(cluster, node)
-        assert "needs every member" in refusal(first, *words)
-        run_json(first, "webhook", "create", "http", "http://127.0.0.1:9/unused")
-        assert [row["name"] for row in run_json(last, "webhook", "list")] == ["http"]
-        wait_level(first, LEVEL_TEAMS)
-
-        stop(cluster, last)
-        start_upgraded(cluster, last)
-        until(lambda: run(first, *words).exit_code == 0, "the queue is accepted", WAIT_S)
-        wait_level(last, LEVEL_TRUSTED_TIME)
 
 
 def test_new_cluster_is_never_reminded(tmp_path):

@@ -449,6 +449,7 @@ ALL_COMMANDS |= {
     "raise_level_20": RaiseLevel(level=20),
     "raise_level_21": RaiseLevel(level=21),
     "raise_level_22": RaiseLevel(level=22),
+    "notify_keeping_events": replace(_notify(), keeps_events=True),
     "set_lifecycle_progress": SetLifecycleProgress(
         bucket="bucket", progress=LifecycleProgress(rules_digest=b"d", day=5, after_key="k")
     ),

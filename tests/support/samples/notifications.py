@@ -8,7 +8,8 @@ from sos.s3.documents.notification import parse_notification
 
 CREATED = "s3:ObjectCreated:*"
 SOURCE = EventSource(
-    bucket=SimpleNamespace(name="photos", owner=""),
+    bucket="photos",
+    owner="",
     formation=SimpleNamespace(region="eu-west-1", owner_id="root-id", token_secret=bytes(32)),
 )
 

@@ -126,6 +126,19 @@ TABLE_ROWS = {
         "bucket",
         webhooks.BucketDeliveries(bucket="bucket", deliveries=(_DELIVERY, _SKIPPED)),
     ),
+    "deliveries_with_periods": (
+        tables.DELIVERIES,
+        "bucket",
+        webhooks.BucketDeliveries(
+            bucket="bucket",
+            deliveries=(_DELIVERY,),
+            former=(
+                webhooks.Period(
+                    end=_DELIVERY.position, rules=b"rules", bucket_id=7, owner="owner", keep_s=60
+                ),
+            ),
+        ),
+    ),
     "placement": (tables.PLACEMENT, None, _PLACEMENT),
     "placement_2": (
         tables.PLACEMENT,

@@ -22,7 +22,7 @@ from tests.support.samples.notifications import CREATED, SOURCE, event, parse, r
         ([rule()], "needs a <Event>"),
         ([rule("s3:ObjectAccessed:*")], "--event put,delete"),
         ([rule("s3:*")], "not supported"),
-        ([rule("s3:ObjectCreated:Post")], "form upload"),
+        ([rule(CREATED), rule("s3:ObjectCreated:Post")], "ambiguously"),
         ([rule(CREATED, arn="arn:aws:sqs:us-east-1:123456789012:queue")], "not a registered"),
         ([rule(CREATED, rule_id="x" * 256)], "at most 255"),
         ([rule(CREATED, filters=[("infix", "a")])], "either prefix or suffix"),

@@ -10,7 +10,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, setting_writes
+from sos.catalog.rules.feed.feed_state import (
+    feed_setting,
+    former_periods,
+    garbage_end,
+    recording_bucket,
+    setting_writes,
+)
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Write
 from sos.catalog.schema.commands import Position
@@ -25,6 +31,7 @@ from sos.catalog.schema.feed.changes import (
 )
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.tables import DELIVERIES
 
 
 @rule_for(SetFeed)
@@ -66,7 +73,7 @@ def decide_end_feed_lease(view: CatalogView, command: EndFeedLease, position: Po
 
 @rule_for(TrimFeed)
 def decide_trim_feed(view: CatalogView, command: TrimFeed, position: Position) -> Decision:
-    """Raise the floor, and delete the oldest rows up to it.
+    """Raise the floors of the feed and its former periods, and delete the oldest unneeded rows.
 
     The feed's state is deleted with the last event of a bucket that no longer records.
     """
@@ -75,10 +82,15 @@ def decide_trim_feed(view: CatalogView, command: TrimFeed, position: Position) -
     if feed is None or command.through.number >= position.number:
         return Decision(Done(existed=False))
     floor = max(feed.floor, command.through)
+    periods = former_periods(view, bucket_id, feed)
+    raised = {
+        period: replace(period, floor=min(command.through, period.end))
+        for period in periods
+        if period.floor < command.through
+    }
+    end = max(garbage_end(feed, periods), command.through)
     oldest = view.event_positions(bucket_id, TRIM_ROWS_MAX + 1)
-    expired = [
-        event_position for event_position in oldest[:TRIM_ROWS_MAX] if event_position <= floor
-    ]
+    expired = [event_position for event_position in oldest[:TRIM_ROWS_MAX] if event_position <= end]
     writes: list[Write] = [
         DeleteRow(EVENTS, (bucket_id, event_position)) for event_position in expired
     ]
@@ -86,6 +98,9 @@ def decide_trim_feed(view: CatalogView, command: TrimFeed, position: Position) -
         writes.append(DeleteRow(FEEDS, bucket_id))
     elif floor != feed.floor:
         writes.append(PutRow(FEEDS, bucket_id, replace(feed, floor=floor)))
+    if raised and (row := view.get(DELIVERIES, feed.bucket)) is not None:
+        former = tuple(raised.get(period, period) for period in row.former)
+        writes.append(PutRow(DELIVERIES, row.bucket, replace(row, former=former)))
     return Decision(Done(existed=bool(writes)), writes)
 
 

@@ -19,7 +19,9 @@ from sos.catalog.schema.feed.changes import (
     FeedSetting,
     is_recording,
 )
+from sos.catalog.schema.feed.webhooks import Period
 from sos.catalog.schema.model import BucketRecord, BucketSetting
+from sos.catalog.schema.tables import DELIVERIES
 
 
 def feed_setting(view: CatalogView, bucket: BucketRecord) -> FeedSetting:
@@ -39,6 +41,27 @@ def recording_bucket(view: CatalogView, bucket_id: int, feed: FeedRange) -> Buck
 def has_notifications(bucket: BucketRecord) -> bool:
     """Return whether the bucket has a notification configuration."""
     return bucket.has(BucketSetting.NOTIFICATION)
+
+
+def notification_document(view: CatalogView, bucket: BucketRecord | None) -> bytes:
+    """Return the stored notification configuration, or empty bytes if there is none."""
+    if bucket is None or not has_notifications(bucket):
+        return b""
+    return view.setting(bucket.bucket_id, BucketSetting.NOTIFICATION) or b""
+
+
+def former_periods(view: CatalogView, bucket_id: int, feed: FeedRange) -> list[Period]:
+    """Return the ended periods whose events the feed still holds, even below its floor."""
+    row = view.get(DELIVERIES, feed.bucket)
+    periods = () if row is None else row.former
+    return [
+        period for period in periods if period.bucket_id == bucket_id and period.floor < period.end
+    ]
+
+
+def garbage_end(feed: FeedRange, periods: list[Period]) -> EventPosition:
+    """Return the position up to which neither a cursor nor a webhook needs the feed's events."""
+    return min([feed.floor, *(period.floor for period in periods)])
 
 
 def retention_s(bucket: BucketRecord, setting: FeedSetting) -> int:

@@ -1,26 +1,14 @@
-"""The rules for webhooks: their registry, and the positions of their deliveries. Pure."""
+"""The rules for the registry of webhooks. Pure."""
 
 from __future__ import annotations
-
-from dataclasses import replace
 
 from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Write
 from sos.catalog.schema.commands import Position
-from sos.catalog.schema.feed.changes import EventPosition
-from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
-from sos.catalog.schema.feed.webhooks import (
-    WEBHOOKS_MAX,
-    BucketDeliveries,
-    Delivery,
-    PutWebhook,
-    RecordDelivery,
-    RemoveWebhook,
-    WebhookNames,
-)
+from sos.catalog.schema.feed.webhooks import WEBHOOKS_MAX, PutWebhook, RemoveWebhook, WebhookNames
 from sos.catalog.schema.results import Done
-from sos.catalog.schema.tables import DELIVERIES, WEBHOOK_NAMES, WEBHOOKS
+from sos.catalog.schema.tables import WEBHOOK_NAMES, WEBHOOKS
 
 
 def webhook_names(view: CatalogView) -> tuple[str, ...]:
@@ -60,45 +48,3 @@ def _store_names(names: set[str]) -> Write:
     if not names:
         return DeleteRow(WEBHOOK_NAMES, None)
     return PutRow(WEBHOOK_NAMES, None, WebhookNames(names=tuple(sorted(names))))
-
-
-def delivery_writes(
-    view: CatalogView, bucket: str, configuration: bytes | None, position: Position
-) -> list[Write]:
-    """Return the writes that follow from a new notification configuration, or from its removal.
-
-    A webhook that stays keeps its position. A new one receives the events after this command.
-    """
-    old = view.get(DELIVERIES, bucket)
-    names = [] if configuration is None else webhooks_of(unpack_notifications(configuration))
-    if not names:
-        return [] if old is None else [DeleteRow(DELIVERIES, bucket)]
-    start = EventPosition(position.number, 0)
-    deliveries = tuple(
-        (old and old.find(name)) or Delivery(webhook=name, position=start) for name in names
-    )
-    return [PutRow(DELIVERIES, bucket, BucketDeliveries(bucket=bucket, deliveries=deliveries))]
-
-
-@rule_for(RecordDelivery)
-def decide_record_delivery(
-    view: CatalogView, command: RecordDelivery, position: Position
-) -> Decision:
-    """Store a webhook's progress, unless the position would move back.
-
-    This ignores a delayed command from a deposed leader, and a command for an earlier bucket of the
-    same name.
-    """
-    row = view.get(DELIVERIES, command.bucket)
-    old = None if row is None else row.find(command.webhook)
-    reached = command.position
-    if row is None or old is None or reached < old.position or reached.number >= position.number:
-        return Decision(Done(existed=False))
-    since_ms = None if command.error is None else old.failing_since_ms or command.now_ms
-    new = replace(old, position=reached, error=command.error, failing_since_ms=since_ms)
-    if command.ends_gap and reached > old.position:  # A repeated command counts once.
-        new = replace(new, gaps=old.gaps + 1, last_gap_ms=command.now_ms)
-    if command.is_skip and reached > old.position:
-        new = replace(new, skipped=old.skipped + 1, last_skip_ms=command.now_ms)
-    deliveries = tuple(new if delivery is old else delivery for delivery in row.deliveries)
-    return Decision(Done(), [PutRow(DELIVERIES, row.bucket, replace(row, deliveries=deliveries))])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import BucketName
@@ -37,6 +37,8 @@ class DeleteBucket:
     bucket: BucketName
     access_epoch: int = 0
     abandons_uploads: bool = False
+    # The events that wait for a webhook are still delivered.
+    keeps_events: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
 
 
 @value()
@@ -60,6 +62,8 @@ class PutBucketSetting:
     access_epoch: int = 0
     # If it is set, the stored document must equal it. Empty bytes stand for no document.
     if_document: Annotated[bytes | None, Since(LEVEL_TRUSTED_TIME)] = None
+    # The events that wait for a webhook are still delivered, by the rules that they had.
+    keeps_events: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
 
     def content_level(self) -> int:
         return documents_level([(self.setting, self.document)])

@@ -47,6 +47,7 @@ class PutObject:
     lock: ObjectLock | None = None
     own_objects_only: bool = False
     encryption: Encryption | None = None
+    is_form: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False  # This only names the event.
 
 
 @value()

@@ -40,6 +40,7 @@ class Cause(Enum):
     EXPIRE = 7
     PUT_TAGS = 8
     DELETE_TAGS = 9
+    POST = 10  # A form upload. Below level 22, it is a PUT.
 
     @property
     def event_type(self) -> str:
@@ -49,6 +50,7 @@ class Cause(Enum):
 
 _EVENT_TYPES: Final = {
     Cause.PUT: "created",
+    Cause.POST: "created",
     Cause.COPY: "created",
     Cause.COMPLETE_UPLOAD: "created",
     Cause.MOVE: "created",

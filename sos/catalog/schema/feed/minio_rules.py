@@ -70,7 +70,7 @@ def matching_minio_rule(
             rule.minio_arn
             and rule.webhook == webhook
             and passes_filters(event.key, prefix=rule.prefix, suffix=rule.suffix)
-            and is_selected(event, rule.event_types)
+            and is_selected(rule.reported(event), rule.event_types)
         ):
             return rule
     return None

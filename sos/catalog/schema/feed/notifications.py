@@ -5,18 +5,20 @@ Source of the names: S3 User Guide, "Event notification types and destinations".
 
 from __future__ import annotations
 
+from dataclasses import replace
 from enum import StrEnum
 from functools import lru_cache
-from typing import Final
+from typing import Annotated, Final
 from urllib.parse import unquote_plus
 
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.packing import pack, unpack
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import Cause, Event
 from sos.catalog.schema.feed.webhooks import WebhookName, webhook_arn
 from sos.catalog.schema.later_fields import document_codec
-from sos.catalog.schema.model import BucketRecord, FormationRecord
-from sos.shared.since import StoredEnum
+from sos.catalog.schema.model import FormationRecord
+from sos.shared.since import Since, StoredEnum
 
 NOTIFICATION_RULES_MAX: Final = 100
 
@@ -25,6 +27,7 @@ class EventName(StrEnum):
     """The ``eventName`` of a notification."""
 
     PUT = "ObjectCreated:Put"
+    POST = "ObjectCreated:Post"
     COPY = "ObjectCreated:Copy"
     COMPLETE_UPLOAD = "ObjectCreated:CompleteMultipartUpload"
     DELETE = "ObjectRemoved:Delete"
@@ -63,6 +66,24 @@ class NotificationRule:
     destination: Destination = Destination.QUEUE
     # The ARN as it was written, if it selects MinIO's behaviour (see ``minio_rules``).
     minio_arn: str = ""
+    # Set if the rule selects Put without Post. A rule from before level 22 also receives forms.
+    omits_forms: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
+
+    @property
+    def names(self) -> frozenset[EventName]:
+        """The events that ``event_types`` select."""
+        return frozenset().union(*map(names_of_type, self.event_types))
+
+    def content_level(self) -> int:
+        """Return the level from which a form upload can be selected without a PUT."""
+        needs_forms = EventName.POST in self.names and EventName.PUT not in self.names
+        return LEVEL_SAFE_DEFAULTS if needs_forms else 0
+
+    def reported(self, event: Event) -> Event:
+        """Return the event as this rule sees it. For an old rule, a form upload is a PUT."""
+        if event.cause is Cause.POST and not (self.omits_forms or EventName.POST in self.names):
+            return replace(event, cause=Cause.PUT)
+        return event
 
     @property
     def arn(self) -> str:
@@ -110,8 +131,31 @@ def webhooks_of(rules: tuple[NotificationRule, ...]) -> list[str]:
     return sorted({rule.webhook for rule in rules})
 
 
+def webhooks_in(stored: bytes) -> list[str]:
+    """Return the names of the webhooks that a stored configuration uses, sorted."""
+    return webhooks_of(unpack_notifications(stored))
+
+
+def with_old_rules(stored: bytes, previous: bytes, level: int) -> bytes:
+    """Return a new configuration in which a Put rule from before level 22 still receives forms.
+
+    Clients add a rule by writing back all the others. Below that level, every Put rule is old,
+    unless another rule raises the level.
+    """
+    rules = unpack_notifications(stored)
+    is_below = max([level, *(rule.content_level() for rule in rules)]) < LEVEL_SAFE_DEFAULTS
+    old_rules = unpack_notifications(previous)
+    return pack_notifications(
+        tuple(
+            old if (old := replace(rule, omits_forms=False)) in old_rules or is_below else rule
+            for rule in rules
+        )
+    )
+
+
 _NAMES: Final = {
     Cause.PUT: EventName.PUT,
+    Cause.POST: EventName.POST,
     Cause.IMPORT: EventName.PUT,
     Cause.COPY: EventName.COPY,
     Cause.MOVE: EventName.COPY,
@@ -125,9 +169,10 @@ _NAMES: Final = {
 
 @value()
 class EventSource:
-    """What all records of one bucket share."""
+    """What all records of one bucket share. The bucket may no longer exist."""
 
-    bucket: BucketRecord
+    bucket: str
+    owner: str
     formation: FormationRecord
 
 
@@ -142,6 +187,8 @@ def matching_rule(
     rules: tuple[NotificationRule, ...], webhook: str, event: Event
 ) -> NotificationRule | None:
     """Return the arn:sos: rule that sends ``event`` to ``webhook``, if there is one."""
-    name = event_name(event)
-    candidates = (rule for rule in rules if rule.webhook == webhook and not rule.minio_arn)
-    return next((rule for rule in candidates if rule.selects(name, event.key)), None)
+    for rule in rules:
+        is_candidate = rule.webhook == webhook and not rule.minio_arn
+        if is_candidate and rule.selects(event_name(rule.reported(event)), event.key):
+            return rule
+    return None

@@ -8,12 +8,15 @@ from dataclasses import field
 from typing import Annotated, Final
 
 from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.values import value
 from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.fields import BucketName, Codec, refuse, text
 from sos.shared.events import WEBHOOK_NAME
+from sos.shared.since import Since
 
 WEBHOOKS_MAX: Final = 100
+ENDED: Final = ""  # In place of a bucket's name: the gaps and skips of all ended deliveries.
 _ARN: Final = re.compile(f"arn:sos:sqs::({WEBHOOK_NAME.pattern}):webhook")
 # MinIO's form has a region, which may be empty, an id and the kind of the target.
 _MINIO_ARN: Final = re.compile(
@@ -38,6 +41,15 @@ def webhook_arn(name: str) -> str:
 def minio_webhook_name(target_id: str, kind: str) -> str:
     """Return the name of the webhook for a target of MinIO, whose ids are unique only by kind."""
     return target_id if kind == "webhook" else f"{target_id}.{kind}"
+
+
+def minio_arn(name: str, region: str) -> str:
+    """Return the arn:minio: ARN of a webhook. As in MinIO, the default region is left out."""
+    target_id, _, kind = name.rpartition(".")
+    if not target_id or kind not in ("kafka", "nats", "amqp"):
+        target_id = name
+        kind = "webhook"
+    return f"arn:minio:sqs:{'' if region == 'us-east-1' else region}:{target_id}:{kind}"
 
 
 def minio_target_of_arn(arn: str) -> tuple[str, str] | None:
@@ -126,18 +138,35 @@ class Delivery:
     position: EventPosition  # Every event up to here was sent, filtered out or in a gap.
     error: str | None = None  # Why the event after ``position`` could not be delivered.
     failing_since_ms: int | None = None
-    gaps: int = 0  # How often events were trimmed before their delivery.
+    gaps: int = 0  # How often events were dropped before their delivery.
     last_gap_ms: int | None = None
     skipped: int = 0  # The events that the receiver rejected.
     last_skip_ms: int | None = None
 
 
 @value()
+class Period:
+    """The rules that a bucket's name had from the end of the previous period until ``end``.
+
+    A period without rules has no events, and no bucket.
+    """
+
+    end: EventPosition
+    rules: bytes = b""  # The stored notification configuration.
+    bucket_id: int = 0
+    owner: str = ""
+    floor: EventPosition = EventPosition(0, 0)
+    keep_s: int = 0
+
+
+@value()
 class BucketDeliveries:
-    """One ``Delivery`` for each webhook that the bucket's notification configuration names."""
+    """One ``Delivery`` for each webhook that the rules name, or for which former events wait."""
 
     bucket: str
     deliveries: tuple[Delivery, ...]
+    # The periods that a delivery has yet to pass, oldest first. They outlive a deleted bucket.
+    former: Annotated[tuple[Period, ...], Since(LEVEL_SAFE_DEFAULTS)] = ()
 
     def find(self, webhook: str) -> Delivery | None:
         return next((delivery for delivery in self.deliveries if delivery.webhook == webhook), None)
@@ -152,6 +181,6 @@ class RecordDelivery:
     position: EventPosition
     now_ms: int
     error: str | None = None
-    ends_gap: bool = False  # Events before ``position`` were trimmed before their delivery.
+    ends_gap: bool = False  # Events before ``position`` were dropped before their delivery.
     # The receiver rejected the event at ``position``.
     is_skip: bool = False

@@ -19,6 +19,7 @@ from sos.workers.webhooks.queues.publisher import (
     WRONG_LOGIN,
     BrokerBlocked,
     PublishFailed,
+    Unroutable,
     tls_context,
 )
 
@@ -121,9 +122,11 @@ async def _open_channel(connection: AbstractConnection) -> AbstractChannel:
 
 @contextmanager
 def _explained() -> Iterator[None]:
-    """Turn the library's errors into PublishFailed, or into the OSError that caused them."""
+    """Turn the library's errors into PublishFailed, Unroutable or the OSError behind them."""
     try:
         yield
+    except exceptions.PublishError as error:
+        raise Unroutable("no queue receives the routing key: bind one to the exchange") from error
     except (exceptions.AMQPError, exceptions.ChannelInvalidStateError) as error:
         cause = error.__cause__
         if isinstance(cause, OSError) and not isinstance(cause, _EXPLAINED_BY_REASON):
@@ -142,8 +145,6 @@ def _reason(error: Exception) -> str:
             return "the exchange does not exist: create it, or add exchange_type= to the URL"
         case exceptions.ChannelAccessRefused():
             return "the user may not create the exchange or write to it"
-        case exceptions.PublishError():
-            return "no queue receives the routing key: bind one to the exchange"
         case exceptions.DeliveryError():
             return "a queue rejected the event: it may be full"
         case exceptions.ConnectionCommandInvalid():

@@ -24,7 +24,12 @@ from sos.net.queue_urls import (
     parse_queue_url,
 )
 from sos.workers.webhooks.attempts import ATTEMPT_S_MAX, Failure, Message
-from sos.workers.webhooks.queues.publisher import BrokerBlocked, Publisher, PublishFailed
+from sos.workers.webhooks.queues.publisher import (
+    BrokerBlocked,
+    Publisher,
+    PublishFailed,
+    Unroutable,
+)
 
 _CLOSE_S_MAX: Final = 1.0
 # These loggers quote URLs, users and the broker's text, and repeat each failed attempt.
@@ -76,8 +81,8 @@ class QueueConnection:
             return self._fail(Failure(connection_cause(ConnectionError(), ATTEMPT_S_MAX)))
         try:
             failure = attempt.result()
-        except BrokerBlocked as error:
-            return Failure(str(error))
+        except (BrokerBlocked, Unroutable) as error:
+            return Failure(str(error), is_unroutable=isinstance(error, Unroutable))
         return None if failure is None else self._fail(failure)
 
     def close(self) -> None:
@@ -115,7 +120,7 @@ class QueueConnection:
         try:
             publisher = await asyncio.shield(self._connecting)
             await publisher.publish(message, headers)
-        except BrokerBlocked:
+        except BrokerBlocked, Unroutable:
             raise
         except PublishFailed as error:
             return Failure(str(error))

@@ -20,11 +20,15 @@ class BrokerBlocked(Exception):
     """The broker accepts no messages for now. Unlike PublishFailed, this keeps the connection."""
 
 
+class Unroutable(Exception):
+    """The broker has returned a message that no queue wants. This also keeps the connection."""
+
+
 class Publisher(Protocol):
     """One connection of a client library. It never reconnects after a failure.
 
     ``connect`` and ``publish`` raise PublishFailed, OSError or an error of the library. ``publish``
-    can also raise BrokerBlocked.
+    can also raise BrokerBlocked or Unroutable.
     """
 
     @property

@@ -1,6 +1,7 @@
 """The leader trims change feeds and ends leases. The fixture audits the catalog afterwards."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -16,6 +17,10 @@ from sos.catalog.schema.feed.changes import (
     is_recording,
 )
 from sos.catalog.schema.feed.cursors import CursorExpired
+from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
+from sos.catalog.schema.feed.webhooks import RecordDelivery
+from sos.catalog.schema.tables import DELIVERIES
+from sos.catalog.store.changes import events_of_period
 from sos.cluster.schedulers.feed_expiry import FEEDS_EXAMINED_MAX, FeedExpiry
 from sos.cluster.schedulers.steps import StepRunner
 from sos.cluster.time.trusted_clock import ClusterTime
@@ -53,7 +58,9 @@ class Leader:
             raise Unavailable("no majority")
         result = self.catalog.do(command)
         self.row_counts.append(self.rows(EVENTS))
-        if is_recording(self.catalog.bucket()):
+        with self.catalog.store.view() as view:
+            bucket = view.bucket("bucket")
+        if bucket and is_recording(bucket):
             self.kept_keys += keys_of(read(self.catalog))
         return result
 
@@ -171,3 +178,64 @@ def test_every_feed_gets_its_turn(leader):
     for _ in range(3):
         leader.run_after(5)
     assert leader.rows(EVENTS) == 0
+
+
+def set_rules(rule_id):
+    rule = NotificationRule(rule_id=rule_id, webhook="hook", event_types=("s3:ObjectCreated:*",))
+    document = pack_notifications((rule,)) if rule_id else None
+    return replace(set_notification(document), keeps_events=True)
+
+
+def waiting_periods(leader):
+    """Return the keys that wait in each former period, and whether a gap precedes them."""
+    with leader.catalog.store.view() as view:
+        row = view.get(DELIVERIES, "bucket")
+        position = row.find("hook").position
+        events = [events_of_period(view, period, position) for period in row.former]
+        return [[entry.event.key for entry in each] for each in events], (
+            position < row.former[0].floor
+        )
+
+
+def finish_delivery(leader):
+    with leader.catalog.store.view() as view:
+        end = view.get(DELIVERIES, "bucket").former[-1].end
+    leader.do(RecordDelivery(bucket="bucket", webhook="hook", position=end, now_ms=NOW))
+
+
+def test_events_of_a_deleted_bucket_are_kept_until_their_delivery(leader):
+    leader.do(set_rules("a"), put("a"), timed_delete("a"))
+    leader.do(DeleteBucket(access_key=ROOT, bucket="bucket", keeps_events=True))
+    leader.run_after(KEEP_DEFAULT_S - 100)
+    assert (leader.row_counts, waiting_periods(leader)) == ([], ([["a", "a"]], False))
+
+    finish_delivery(leader)
+    leader.run_after(1)
+
+    assert [leader.rows(table) for table in (EVENTS, FEEDS, DELIVERIES)] == [0, 0, 0]
+
+
+def test_events_of_a_removed_rule_outlast_those_of_a_listener_and_then_leave_a_gap(leader):
+    leader.do(set_rules("a"), put("a"), set_rules(""), RENEW, put("b"))
+    assert keys_of(read(leader.catalog)) == ["b"]
+    leader.run_after(2 * LISTENER_KEEP_S)
+    assert waiting_periods(leader) == ([["a"]], False)
+
+    leader.run_after(KEEP_DEFAULT_S)
+
+    assert waiting_periods(leader) == ([[]], True)
+    finish_delivery(leader)
+    leader.run_after(1)
+    assert leader.rows(EVENTS) == 0
+
+
+def test_too_many_changes_of_the_rules_leave_a_gap(leader):
+    leader.do(set_rules("first"), put("a"), *(set_rules(str(number)) for number in range(200)))
+    periods, has_gap = waiting_periods(leader)
+    assert (periods[0], has_gap) == (["a"], False)
+
+    leader.do(*(set_rules(str(number)) for number in range(100)))
+
+    periods, has_gap = waiting_periods(leader)
+    assert (periods[0], has_gap) == ([], True)
+    assert len(periods) <= 256
