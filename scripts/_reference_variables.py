@@ -34,6 +34,10 @@ OTHER_VARIABLES = {
     "AWS_ENDPOINT_URL_STS AWS_WEB_IDENTITY_TOKEN_FILE AWS_ROLE_ARN AWS_ROLE_SESSION_NAME": (
         "The [role of a profile](command-line.md#profiles-and-roles), and where to assume it."
     ),
+    "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": (
+        "If `true`, commands [ignore the endpoints](command-line.md#profiles-and-roles) of AWS "
+        "variables and profiles."
+    ),
     "HOME USERPROFILE": "Where commands look for `.aws/`.",
     "HTTP_PROXY HTTPS_PROXY NO_PROXY": "The proxy for other S3 stores. Lower-case names win.",
     "SSL_CERT_FILE": "Replaces the system's file of certificate authorities.",

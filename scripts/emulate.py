@@ -44,7 +44,7 @@ from clients import NotInstalled, install
 # What the tests need of the development lock: pip, pytest and boto3, with their dependencies.
 _TEST_PACKAGES = (
     *("pip", "wheel", "pytest", "pytest-timeout", "colorama", "iniconfig", "packaging", "pluggy"),
-    *("boto3", "botocore", "jmespath", "python-dateutil", "s3transfer", "tzdata", "urllib3"),
+    *("boto3", "s3transfer"),
 )
 _LOCK_ENTRY = re.compile(
     r"^(?P<name>[\w.-]+)(?:\[.*\])?==(?P<version>\S+)(?: ; (?P<marker>.*))? \\\n"

@@ -55,8 +55,8 @@ def signing_options[Command: Callable[..., object]](command: Command) -> Command
 
     @functools.wraps(command)
     def with_profile(**flags: object) -> object:
-        is_chosen = chosen_profile(os.environ) and flags["endpoints"] and not flags["access_key"]
-        if profile_flag() or is_chosen:
+        lacks_keys = flags["endpoints"] and not flags["access_key"]
+        if profile_flag() or (lacks_keys and chosen_profile(os.environ)):
             flags |= _from_profile(flags)
         return command(**flags)
 

@@ -6,11 +6,6 @@ start with an underscore may change. This package imports nothing of the server.
 
 from __future__ import annotations
 
-from importlib.util import find_spec
-
-if find_spec("botocore") is None:
-    raise ImportError("sos.client needs boto3: pip install 'sos-s3[client]'", name="boto3")
-
 from sos.client._changes import Changes, Event, Version
 from sos.client._client import Client
 from sos.client._errors import (

@@ -29,11 +29,13 @@ def read_output(
     timeout_s: float,
     bytes_max: int,
     cancelled: threading.Event | None = None,
+    is_interactive: bool = False,
 ) -> bytes:
     """Run a program without a shell, and return its standard output once it has exited with 0.
 
-    The program gets no input, no terminal and no descriptor of this process. Its standard error is
-    discarded. This blocks, and starts no thread, so the caller can still fork afterwards.
+    An interactive program shares the terminal, standard input and standard error. Any other gets
+    no descriptor of this process. This blocks, and starts no thread, so the caller can still fork
+    afterwards.
 
     Raises: ProgramFailed.
     """
@@ -41,7 +43,7 @@ def read_output(
     deadline = time.monotonic() + timeout_s
     output = b""
     try:
-        with _running(words, environment) as process:
+        with _running(words, environment, is_interactive) as process:
             assert process.stdout is not None
             # The exit ends the output, because a child of the program may keep the pipe open.
             while True:
@@ -65,10 +67,16 @@ def read_output(
 
 @contextmanager
 def _running(
-    words: Sequence[str], environment: Mapping[str, str]
+    words: Sequence[str], environment: Mapping[str, str], is_interactive: bool
 ) -> Iterator[subprocess.Popen[bytes]]:
-    """Run the program during the block. Then kill it and, except on Windows, its process group."""
+    """Run the program during the block. Then kill it, and its process group if it has one."""
     with ExitStack() as stack:
+        if is_interactive:  # Only the terminal's own process group can read from it.
+            process = subprocess.Popen(words, env=environment, stdout=subprocess.PIPE)  # noqa: S603
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            yield process
+            return
         process = _start(words, environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
         stack.callback(_kill, process)
         if sys.platform != "win32":

@@ -9,14 +9,27 @@ import os
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import field
-from typing import Final, NamedTuple
+from typing import Any, NamedTuple
+lazy import configparser
+
+lazy from botocore.configloader import build_profile_map
 
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import decode_text, trim
 from sos.base.values import value
 from sos.host.filesystem.user_files import read_file
 
-ACCESS_KEY_SETTING: Final = "aws_access_key_id"
+
+class _Absent(StartRefused):
+    """The profile does not exist, or one of its files cannot be opened."""
+
+
+class AwsFiles(NamedTuple):
+    """The two files, in the forms that botocore's parsers return."""
+
+    config: dict[str, Any]
+    credentials: dict[str, dict[str, str]]
+    merged: dict[str, Any]  # ``config``, with the profiles of both files
 
 
 @value(kw_only=False)
@@ -25,9 +38,6 @@ class Profile:
 
     name: str
     values: Mapping[str, str] = field(default_factory=dict, repr=False)  # of both files
-    # The profile's section in each file. A key, its secret and its token come from one of them.
-    in_credentials: Mapping[str, str] = field(default_factory=dict, repr=False)
-    in_config: Mapping[str, str] = field(default_factory=dict, repr=False)
     sts_url: str = ""
     # A profile that `--profile` or another profile names overrides the keys in the variables.
     is_explicit: bool = False
@@ -43,8 +53,14 @@ class NamedEndpoint(NamedTuple):
 
 
 def chosen_profile(environ: Mapping[str, str]) -> str:
-    """The name of the profile that the environment selects, or "" if it selects none."""
-    return trim(environ.get("AWS_PROFILE") or environ.get("AWS_DEFAULT_PROFILE") or "")
+    """The name of the profile that the environment selects, or "". Raises: StartRefused."""
+    name = trim(environ.get("AWS_PROFILE", ""))
+    other = trim(environ.get("AWS_DEFAULT_PROFILE", ""))
+    if name and other and name != other:  # AWS's tools disagree on which one takes precedence.
+        raise StartRefused(
+            f"AWS_PROFILE is {name!r}, but AWS_DEFAULT_PROFILE is {other!r}: unset one of them"
+        )
+    return name or other
 
 
 def has_key_variables(environ: Mapping[str, str]) -> bool:
@@ -67,13 +83,21 @@ def applicable_profile(environ: Mapping[str, str], flag: str = "") -> Profile:
     if flag or not has_key_variables(environ):
         return read_profile(environ, flag)
     if does_profile_apply(environ):
-        with suppress(StartRefused):  # Keys in variables need no file.
+        with suppress(_Absent):  # Keys in variables need no file.
             return read_profile(environ)
     return Profile("default")
 
 
+def ignores_endpoints(environ: Mapping[str, str], profile: Profile) -> bool:
+    """Whether the user has turned off the endpoints of variables and profiles."""
+    variable = trim(environ.get("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", ""))
+    return (variable or profile.get("ignore_configured_endpoint_urls")).lower() == "true"
+
+
 def s3_endpoints(environ: Mapping[str, str], profile: Profile) -> list[NamedEndpoint]:
     """Return the S3 endpoints that the user has named. The first one takes precedence."""
+    if ignores_endpoints(environ, profile):
+        return []
     url = profile.get("endpoint_url")
     if url and profile.is_explicit:
         return [NamedEndpoint("--profile", url, is_of_profile=True)]
@@ -90,8 +114,7 @@ def s3_endpoints(environ: Mapping[str, str], profile: Profile) -> list[NamedEndp
 
 def sts_endpoint(environ: Mapping[str, str], profile: Profile) -> str:
     """Return the configured STS endpoint, or "". An endpoint for S3 alone never counts."""
-    ignores = environ.get("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS")
-    if (ignores or profile.get("ignore_configured_endpoint_urls")).lower() == "true":
+    if ignores_endpoints(environ, profile):
         return ""
     general = trim(environ.get("AWS_ENDPOINT_URL", ""))
     # As for S3, the flag overrides a variable that may have been left from another store.
@@ -105,33 +128,35 @@ def read_profile(environ: Mapping[str, str], explicit: str = "") -> Profile:
     Raises: StartRefused.
     """
     name = explicit or chosen_profile(environ) or "default"
-    config_path = environ.get("AWS_CONFIG_FILE") or "~/.aws/config"
-    keys_path = environ.get("AWS_SHARED_CREDENTIALS_FILE") or "~/.aws/credentials"
-    config = _read_sections(config_path, environ)
-    keys = _read_sections(keys_path, environ)
-    headings = (f"profile {name}", name) if name == "default" else (f"profile {name}",)
-    values: dict[str, str] = {}
-    in_config: Mapping[str, str] = {}
-    for heading, section in config.items():
-        if heading in headings:
-            values |= section
-            in_config = section if ACCESS_KEY_SETTING in section else in_config
-    values |= keys.get(name, {})
+    files = read_files(environ).merged
+    values = files["profiles"].get(name, {})
     if not values and name != "default":
-        raise StartRefused(
+        config_path, keys_path = _paths(environ)
+        raise _Absent(
             f"the AWS profile {name!r} is missing or empty: correct"
             f" {'its name' if explicit else 'AWS_PROFILE'}, or add"
             f" [profile NAME] to {config_path} or [NAME] to {keys_path}"
         )
-    services = config.get(f"services {values.get('services', '')}", {})
+    services = files["services"].get(values.get("services"), {})
     sts_url = _nested(services, "sts").get("endpoint_url") or values.get("endpoint_url", "")
-    return Profile(
-        name,
-        values | _nested(values, "s3") | _nested(services, "s3"),
-        in_credentials=keys.get(name, {}),
-        in_config=in_config,
-        sts_url=sts_url.strip(),
-        is_explicit=bool(explicit),
+    values = values | _nested(values, "s3") | _nested(services, "s3")
+    return Profile(name, values, sts_url=sts_url.strip(), is_explicit=bool(explicit))
+
+
+def read_files(environ: Mapping[str, str]) -> AwsFiles:
+    """Raises: StartRefused."""
+    sections, credentials = (_read_sections(path, environ) for path in _paths(environ))
+    config = build_profile_map(sections) if sections else {"profiles": {}, "services": {}}
+    profiles = dict(config["profiles"])
+    for name, section in credentials.items():
+        profiles[name] = profiles.get(name, {}) | section
+    return AwsFiles(config, credentials, config | {"profiles": profiles})
+
+
+def _paths(environ: Mapping[str, str]) -> tuple[str, str]:
+    return (
+        environ.get("AWS_CONFIG_FILE") or "~/.aws/config",
+        environ.get("AWS_SHARED_CREDENTIALS_FILE") or "~/.aws/credentials",
     )
 
 
@@ -146,12 +171,14 @@ def _read_sections(path: str, environ: Mapping[str, str]) -> dict[str, dict[str,
         path = os.path.join(home, path.removeprefix("~/"))
     if not os.path.exists(path):
         return {}
-    import configparser  # Most commands read no profile.
-
+    try:
+        content = read_file(path)
+    except ValueError as error:
+        raise _Absent(f"cannot read {path}: {error}") from error
     parser = configparser.RawConfigParser(strict=False)
     # The parser's own messages quote the line, which may hold a secret.
     try:
-        parser.read_string(decode_text(read_file(path)))
+        parser.read_string(decode_text(content))
     except ValueError as error:
         raise StartRefused(f"cannot read {path}: {error}") from error
     except configparser.MissingSectionHeaderError as error:
@@ -162,8 +189,7 @@ def _read_sections(path: str, environ: Mapping[str, str]) -> dict[str, dict[str,
         raise StartRefused(
             f"cannot read {path}: line {error.errors[0][0]} is not NAME = VALUE"
         ) from None
-    return {_unquoted(heading): dict(parser[heading]) for heading in parser.sections()}
-
-
-def _unquoted(heading: str) -> str:
-    return " ".join(word.strip("\"'") for word in heading.split())
+    return {
+        heading: {name: text for name, text in parser.items(heading) if text}
+        for heading in parser.sections()
+    }

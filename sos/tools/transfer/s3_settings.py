@@ -16,18 +16,22 @@ from sos.tools.transfer.direct_transport import DirectTransport
 from sos.tools.transfer.s3_endpoint import (
     AWS_HOST,
     ENDPOINT_FORM,
-    is_aws,
     parse_endpoint,
     region_of,
     setting_of,
     tls_for,
 )
-from sos.tools.transfer.s3_key_choice import choose_key_source
-from sos.tools.transfer.s3_keys import KeySource
-from sos.tools.transfer.s3_profiles import Profile, applicable_profile, s3_endpoints, sts_endpoint
+from sos.tools.transfer.s3_keys import KeySource, VariableKeys
+from sos.tools.transfer.s3_profiles import (
+    Profile,
+    applicable_profile,
+    has_key_variables,
+    ignores_endpoints,
+    s3_endpoints,
+)
 from sos.tools.transfer.s3_proxy import Proxy, choose_proxy
-from sos.tools.transfer.s3_roles import Role, StsSettings
 from sos.tools.transfer.transport import Transport
+lazy from sos.tools.transfer.s3_profile_keys import ProfileKeys
 
 _HOST_LABEL: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _IP_ADDRESS: Final = re.compile(r"[\d.]+|.*:.*")
@@ -87,9 +91,10 @@ def settings_from_environment(
     profile = applicable_profile(environ, profile_flag)
     endpoint = endpoint or next((named.url for named in s3_endpoints(environ, profile)), "")
     if not endpoint:
-        raise NoEndpoint(
-            f"no S3 endpoint is given: pass --endpoint or set AWS_ENDPOINT_URL; {ENDPOINT_FORM}"
-        )
+        step = "set AWS_ENDPOINT_URL"
+        if ignores_endpoints(environ, profile):
+            step = "set AWS_IGNORE_CONFIGURED_ENDPOINT_URLS to false"
+        raise NoEndpoint(f"no S3 endpoint is given: pass --endpoint or {step}; {ENDPOINT_FORM}")
     endpoint = parse_endpoint(endpoint)
     url = URL(endpoint)
     region = region_of(environ, profile)
@@ -119,26 +124,6 @@ def key_source(
     transport: type[Transport] = DirectTransport,
 ) -> KeySource:
     """Choose the keys for ``store``, an S3 endpoint or a name. Raises: StartRefused."""
-
-    def find_sts(role: Role) -> StsSettings:
-        region = region_of(environ, profile)
-        endpoint = sts_endpoint(environ, profile)
-        # Without an endpoint, boto3 asks AWS. A token that is meant for another store must not
-        # go there, and AWS's answer would be of no use.
-        if not endpoint and not is_aws(store):
-            raise StartRefused(
-                f"cannot assume {role}, because no STS endpoint is given: set the profile's"
-                " endpoint_url, AWS_ENDPOINT_URL or AWS_ENDPOINT_URL_STS. For SOS, that is the S3"
-                " port"
-            )
-        url = URL(parse_endpoint(endpoint or f"https://sts.{region}.amazonaws.com"))
-        proxy = choose_proxy(url, environ) if transport.supports_proxy else None
-        return StsSettings(
-            url=url,
-            region=region,
-            tls=tls_for(url, environ, profile, proxy),
-            proxy=proxy,
-            transport=transport,
-        )
-
-    return choose_key_source(environ, profile, store, find_sts)
+    if has_key_variables(environ) and not profile.is_explicit:
+        return VariableKeys(environ)
+    return ProfileKeys(environ, profile, store, transport)

@@ -8,8 +8,10 @@ import sys
 import pytest
 
 from sos.cli.commands import _LAZY
+from tests.support.cluster.fork_server import FORK_SERVERS
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.operator import s3_client
 
 # These run a node, read its directory or move its data. Every other command is a client.
 LOCAL_COMMANDS = {
@@ -21,6 +23,7 @@ SERVER = {
     *("sos.mirror", "sos.node", "sos.peer", "sos.raft", "sos.s3", "sos.service", "sos.workers"),
     *("aiohttp", "awscrt", "joserfc", "lmdb", "prometheus_client", "pysyncobj", "uvloop"),
     "sos.config.model",
+    "botocore",  # Only a profile needs it.
 }
 # A command loads these only to parse XML, show progress or send an S3 request.
 XML = "lxml"
@@ -88,6 +91,17 @@ def test_every_client_command_is_imported_without_the_server():
 
     assert "sos.cli.operations.status" in loaded
     assert not loaded & (SERVER | {XML})
+
+
+def test_node_starts_without_botocore(tmp_path, monkeypatch):
+    monkeypatch.setattr(FORK_SERVERS, "are_used", False)  # A fork ignores PYTHONPATH.
+    (tmp_path / "botocore.py").write_text("raise SystemExit('botocore was imported')")
+    (tmp_path / "config").write_text("[profile p]\nregion = r")
+    variables = {"AWS_PROFILE": "p", "AWS_CONFIG_FILE": str(tmp_path / "config")}
+    variables["PYTHONPATH"] = f"{tmp_path}:{REPOSITORY}"
+    with Cluster(tmp_path / "node", count=1, environment=variables) as cluster:
+        cluster.start()
+        s3_client(cluster.nodes[0]).create_bucket(Bucket="served")
 
 
 def test_commands_on_buckets_load_no_server(run):

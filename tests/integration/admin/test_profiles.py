@@ -101,6 +101,13 @@ def test_stray_profile_matters_only_without_another_credential(run, users, tmp_p
         assert f"the AWS profile {profile!r}" in done.err
 
 
+def test_two_different_profiles_are_refused_unless_the_flag_chooses(run):
+    for line in ("key list", "bucket create either", "snapshot list photos"):
+        done = run(line, "alice", AWS_DEFAULT_PROFILE="reader", SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY)
+        assert (done.code, "AWS_DEFAULT_PROFILE is 'reader'" in done.err) == (2, True), done
+    assert run("key list --profile alice", "alice", AWS_DEFAULT_PROFILE="reader").code == 0
+
+
 def test_profile_and_admin_port_must_both_be_named(run):
     for done in (run("key list", ""), run("key list", "alice", names_admin=False)):
         assert done.code == 2

@@ -274,13 +274,6 @@ def test_import_loads_nothing_of_the_server():
     assert set(re.findall(r"(?<!\S)sos\.\w+", loaded)) == {"sos.client"}
 
 
-def test_import_without_boto3_names_the_extra():
-    command = [sys.executable, "-S", "-c", "import sos.client"]
-    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True)
-
-    assert done.stderr.endswith("pip install 'sos-s3[client]'\n")
-
-
 def test_condition_and_rename_examples(node, s3):
     s3.create_bucket(Bucket="my-bucket")
     code = (CONDITION_EXAMPLE + RENAME_EXAMPLE).replace("http://127.0.0.1:9000", node.endpoint)

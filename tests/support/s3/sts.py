@@ -17,8 +17,7 @@ _REPLY = """<{action}Response xmlns="https://sts.amazonaws.com/doc/2011-06-15/">
 class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         call = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
-        # Each client has its own form of generated names.
-        if re.fullmatch(r"(sos|botocore-session)-\d+", call["RoleSessionName"]):
+        if call["RoleSessionName"].startswith("botocore-session-"):  # It ends with the time.
             del call["RoleSessionName"]
         signer = re.search(r"Credential=([^/]*)/\d+/([^,]*)", self.headers.get("Authorization", ""))
         call |= {
@@ -41,10 +40,12 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def loopback_sts():
+def loopback_sts(tls=None):
     """The keys depend on the whole request. ``replies`` replace the next responses."""
     with ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
-        server.url = f"http://127.0.0.1:{server.server_port}"
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        server.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
         server.calls = []
         server.replies = []
         server.expiry_year = 2999

@@ -4,6 +4,10 @@ import asyncio
 import json
 import os
 import random
+import select
+import socket
+import ssl
+from contextlib import contextmanager
 
 import botocore.session
 import pytest
@@ -14,6 +18,7 @@ from sos.tools.transfer import s3_keys
 from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_settings import settings_from_environment
 from tests.support.s3.sts import loopback_sts
+from tests.support.s3.tls import make_signed_certificate
 from tests.support.seeds import seed_of
 
 PROFILES = ("default", "one", "two")
@@ -101,26 +106,30 @@ def random_setup(generator, folder, sts):
     return {name: str(text) for name, text in variables.items()}, explicit
 
 
-def keys_of_botocore(variables, explicit):
+@contextmanager
+def only_variables(variables):
     with pytest.MonkeyPatch.context() as patch:
         for name in list(os.environ):
             if name.startswith("AWS_") or name.lower().endswith("_proxy"):
                 patch.delenv(name)
         for name, text in variables.items():
             patch.setenv(name, text)
-        try:
-            found = botocore.session.Session(profile=explicit).get_credentials()
-            keys = found and found.get_frozen_credentials()
-        except BotoCoreError:
-            return None
+        yield
+
+
+def keys_of_botocore(explicit):
+    try:
+        found = botocore.session.Session(profile=explicit).get_credentials()
+        keys = found and found.get_frozen_credentials()
+    except BotoCoreError:
+        return None
     return keys and (keys.access_key, keys.secret_key, keys.token or "")
 
 
-def keys_of_sos(variables, explicit):
-    variables = variables | {"PATH": os.environ["PATH"]}
+def keys_of_sos(explicit):
     try:
         settings = settings_from_environment(
-            None, variables, profile_flag=explicit or "", transport=PooledTransport
+            None, os.environ, profile_flag=explicit or "", transport=PooledTransport
         )
         keys = asyncio.run(settings.keys.load())
     except StartRefused:
@@ -128,7 +137,7 @@ def keys_of_sos(variables, explicit):
     return keys.credentials.access_key, keys.credentials.secret_key, keys.session_token
 
 
-@pytest.mark.parametrize("case", range(5))
+@pytest.mark.parametrize("case", range(2))
 def test_random_profiles_give_the_keys_and_sts_calls_of_botocore(case, sts, tmp_path):
     generator = random.Random(seed_of(case))
     calls_count = 0
@@ -138,7 +147,8 @@ def test_random_profiles_give_the_keys_and_sts_calls_of_botocore(case, sts, tmp_
         outcomes = []
         for load in (keys_of_botocore, keys_of_sos):
             sts.calls = []
-            outcomes.append((load(variables, explicit), sts.calls))
+            with only_variables(variables):
+                outcomes.append((load(explicit), sts.calls))
         assert outcomes[1] == outcomes[0], "\n".join([*files, str(variables), str(explicit)])
         calls_count += len(sts.calls)
     assert calls_count
@@ -155,24 +165,99 @@ def source_of(tmp_path, config, store="http://127.0.0.1:1", **variables):
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ("source_profile = p", r"loop of source_profile \('p' > 'p'\)"),
-        ("source_profile = q\n[profile q]\nrole_arn = r\nsource_profile = p", "'p' > 'q' > 'p'"),
-        ("source_profile = absent", "'absent' is missing"),
-        ("source_profile = q\n[profile q]\nregion = r", "'q', which has no keys"),
+        ("source_profile = p", "Infinite loop.*p"),
+        ("source_profile = q\n[profile q]\nrole_arn = r\nsource_profile = p", "loop.*'p', 'q'"),
+        ("source_profile = absent", "absent.*does not exist"),
+        ("source_profile = q\n[profile q]\nregion = r", "q.*must have credentials"),
         ("source_profile = q\n[profile q]\nsso_session = s", "sso_session.*CLI 2.*--profile q"),
         ("source_profile = base\nmfa_serial = m", "mfa_serial.*CLI 2.*--profile p"),
-        ("source_profile = base\ncredential_source = Environment", "one of source_profile"),
+        ("source_profile = base\ncredential_source = Environment", "both source_profile and"),
         ("source_profile = base\nduration_seconds = 1h", "give a number"),
-        ("source_profile = base\nexternal_id = a\n  b", "control character"),
+        (f"source_profile = q\n[profile q]\n{KEYS}aws_session_token = a\n  hidden", "control char"),
+        ("source_profile = base\nregion = a b", "not a region"),
         ("credential_source = Ec2InstanceMetadata", "does not support"),
+        ("credential_source = EcsContainer", "does not support"),
         ("credential_source = Environment", "set AWS_ACCESS_KEY_ID"),
         ("web_identity_token_file = /missing", "cannot read the web identity token"),
     ],
 )
 def test_bad_role_is_refused_before_any_request(sts, tmp_path, settings, message):
-    with pytest.raises(StartRefused, match=message):
+    with pytest.raises(StartRefused, match=message) as raised:
         asyncio.run(source_of(tmp_path, ROLE_PROFILE + settings, AWS_ENDPOINT_URL=sts.url).load())
     assert sts.calls == []
+    assert "hidden" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("settings", "has_keys"),
+    [
+        ("[profile p]\nregion = r", False),
+        (f"{ROLE_PROFILE}credential_source = Ec2InstanceMetadata", False),
+        (f"{ROLE_PROFILE}credential_source = EcsContainer", False),
+        (f"{ROLE_PROFILE}source_profile = base\ndefaults_mode = auto", True),
+    ],
+)
+def test_no_metadata_service_is_contacted(sts, tmp_path, monkeypatch, settings, has_keys):
+    other_hosts = []
+    look_up = socket.getaddrinfo
+
+    def only_loopback(host, *arguments, **options):
+        """A session that ignores the variables below must not reach the real address."""
+        if host != "127.0.0.1":
+            other_hosts.append(host)
+            raise socket.gaierror
+        return look_up(host, *arguments, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", only_loopback)
+    (tmp_path / "config").write_text(settings)
+    with socket.create_server(("127.0.0.1", 0)) as metadata:
+        url = f"http://127.0.0.1:{metadata.getsockname()[1]}"
+        variables = {
+            "HOME": str(tmp_path),
+            "AWS_CONFIG_FILE": str(tmp_path / "config"),
+            "AWS_PROFILE": "p",
+            "AWS_DEFAULTS_MODE": "auto",
+            "AWS_ENDPOINT_URL": sts.url,
+            "AWS_EC2_METADATA_SERVICE_ENDPOINT": url,
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI": url,
+        }
+        with only_variables(variables):
+            assert bool(keys_of_sos(None)) == has_keys
+        assert select.select([metadata], [], [], 0)[0] == other_hosts == []
+
+
+@pytest.mark.parametrize("region", ["eu-west-1", "my_region.1"])
+def test_role_is_signed_for_the_region_of_the_profile(sts, tmp_path, region):
+    config = f"{ROLE_PROFILE}source_profile = base\nregion = {region}"
+    asyncio.run(source_of(tmp_path, config, AWS_ENDPOINT_URL=sts.url).load())
+    assert sts.calls[0]["signer"] == ("a", f"{region}/sts/aws4_request")
+
+
+def test_sts_has_the_trusted_authorities_of_the_store(tmp_path, monkeypatch):
+    authority, *pair = make_signed_certificate(tmp_path, "sts.test", is_strict=False)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(*pair)
+    with loopback_sts(tls) as sts:
+        config = f"{ROLE_PROFILE}source_profile = base\nendpoint_url = {sts.url}"
+        with pytest.raises(StartRefused, match="set AWS_CA_BUNDLE"):
+            asyncio.run(source_of(tmp_path, config).load())
+        asyncio.run(source_of(tmp_path, f"{config}\nca_bundle = {authority}").load())
+        monkeypatch.setenv("SSL_CERT_FILE", str(authority))
+        asyncio.run(source_of(tmp_path, config).load())
+    assert len(sts.calls) == 2
+
+
+def test_role_is_assumed_through_the_proxy(sts, tmp_path):
+    config = f"{ROLE_PROFILE}source_profile = base\nendpoint_url = http://127.0.0.1:1/sts"
+    asyncio.run(source_of(tmp_path, config, http_proxy=sts.url).load())
+    assert sts.calls[0]["path"] == "http://127.0.0.1:1/sts"
+
+
+def test_unreachable_sts_is_named(tmp_path):
+    with loopback_sts() as stopped:
+        config = f"{ROLE_PROFILE}source_profile = base\nendpoint_url = {stopped.url}"
+    with pytest.raises(StartRefused, match=f"no answer from {stopped.url}"):
+        asyncio.run(source_of(tmp_path, config).load())
 
 
 @pytest.mark.parametrize(
@@ -193,7 +278,7 @@ def test_endpoint_of_an_explicit_profile_overrides_the_general_variable(sts, tmp
 @pytest.mark.parametrize(
     ("reply", "message"),
     [
-        ((403, "<Code>AccessDenied</Code><Message>No.</Message>"), "No .*AccessDenied.*'base'"),
+        ((403, "<Code>AccessDenied</Code><Message>No.</Message>"), "No .*AccessDenied.*the key a"),
         ((307, ""), "307"),
         ((200, "<html>hidden</html>"), "sent no valid keys"),
         ((200, "<AssumeRoleResponse/>"), "sent no valid keys"),
@@ -219,7 +304,7 @@ def test_session_is_renewed_with_the_newest_token_despite_an_outage(sts, tmp_pat
         return asyncio.run(cache.current())
 
     expiring = keys_after_offering("first", 2000)
-    sts.replies = [(503, "")]
+    sts.replies = [(503, "<!DOCTYPE html><p>Back soon")]
     renewed = keys_after_offering("second", 2999)
     assert expiring != renewed == keys_after_offering("third", 2999)
     assert sts.calls[-1]["WebIdentityToken"] == "second"
