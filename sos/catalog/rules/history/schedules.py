@@ -6,8 +6,8 @@ deletes only its own oldest snapshots, and none while lifecycle rules are paused
 cluster.
 
 From ``LEVEL_TRUSTED_TIME`` on, a schedule recovers from a clock that was ahead. If its next due
-time is more than one interval away, the snapshot is due at once. A snapshot that is dated after the
-trusted time does not count toward the number to keep, so it displaces no older snapshot.
+time is more than one interval away, the snapshot is due at once. The snapshots that a jump and its
+correction add do not count toward the number to keep, so they displace no older snapshot.
 """
 
 from __future__ import annotations
@@ -16,13 +16,14 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.history.website_pin import snapshots_in_use
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.trusted_time import expiry_time_ms
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutBucket, PutRow, Rows, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import BucketRecord
@@ -97,7 +98,7 @@ def decide_run_schedule(view: CatalogView, command: RunSchedule, position: Posit
     if schedule is None or bucket is None or not is_due(view, schedule, now_ms):
         return Decision(Done(existed=False))
     if _may_delete(view, schedule):
-        return Decision(Done(), _delete_surplus(view, bucket, schedule, position))
+        return Decision(Done(), _delete_surplus(view, bucket, schedule, now_ms, position))
     every_ms = schedule.every_s * 1000
     schedule = replace(schedule, due_ms=(now_ms // every_ms + 1) * every_ms, has_surplus=True)
     advance = PutRow(SCHEDULES, bucket.name, schedule)
@@ -129,17 +130,47 @@ def _free_name(view: CatalogView, bucket: BucketRecord, time_s: int) -> str:
         time_s += 1
 
 
-def _delete_surplus(
-    view: CatalogView, bucket: BucketRecord, schedule: SnapshotSchedule, position: Position
-) -> list[Write]:
-    """Delete the schedule's oldest snapshots. A snapshot in use waits for the next interval."""
+def surplus_snapshots(
+    view: CatalogView, bucket: BucketRecord, keep: int, now_ms: int
+) -> list[BucketSnapshot]:
+    """Return the schedule's snapshots before the newest ``keep`` that count, unless in use."""
     scheduled = [
         snapshot for snapshot in snapshots_of(view, bucket.bucket_id) if snapshot.owner == _OWNER
     ]
-    if (time := view.get(TRUSTED_TIME, None)) is not None and time.offset_ms > 0:
-        scheduled = [snapshot for snapshot in scheduled if snapshot.created_ms <= time.trusted_ms]
+    if view.level() >= LEVEL_SAFE_DEFAULTS:
+        del scheduled[_oldest_kept(scheduled, keep, expiry_time_ms(view, now_ms)) :]
+    else:
+        if (time := view.get(TRUSTED_TIME, None)) is not None and time.offset_ms > 0:
+            scheduled = [found for found in scheduled if found.created_ms <= time.trusted_ms]
+        del scheduled[-keep:]
     in_use = snapshots_in_use(view, bucket)
-    surplus = [snapshot for snapshot in scheduled[: -schedule.keep] if snapshot.name not in in_use]
+    return [snapshot for snapshot in scheduled if snapshot.name not in in_use]
+
+
+def _oldest_kept(scheduled: list[BucketSnapshot], keep: int, reached_ms: int) -> int:
+    """Return the index of the oldest snapshot to keep. Only those in the order of time count.
+
+    A fast clock dates a snapshot after ``reached_ms``, or after a newer one. Its correction adds a
+    snapshot that is dated before its predecessor.
+    """
+    for index in range(len(scheduled) - 1, 0, -1):
+        created_ms = scheduled[index].created_ms
+        keep -= scheduled[index - 1].created_ms <= created_ms <= reached_ms
+        if not keep:
+            return index
+        reached_ms = min(reached_ms, created_ms)
+    return 0
+
+
+def _delete_surplus(
+    view: CatalogView,
+    bucket: BucketRecord,
+    schedule: SnapshotSchedule,
+    now_ms: int,
+    position: Position,
+) -> list[Write]:
+    """Delete the schedule's oldest snapshots. A snapshot in use waits for the next interval."""
+    surplus = surplus_snapshots(view, bucket, schedule.keep, now_ms)
     schedule = replace(schedule, has_surplus=len(surplus) > _DELETED_MAX)
     writes: list[Write] = [PutRow(SCHEDULES, bucket.name, schedule)]
     for snapshot in surplus[:_DELETED_MAX]:
