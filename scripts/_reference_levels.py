@@ -129,6 +129,8 @@ _NOT_AFTER_UPGRADES = [
     "PutObject.is_form",
     "PutObjectAcl.is_correction",
     "TokenSeal.former_grants",
+    "ClockJump.is_confirmable",
+    "WrongDates.is_confirmable",
     (9, 5),
     (12, 3),
     *((12, version) for version in range(5, 11)),

@@ -1,4 +1,4 @@
-"""Describes a clock that differs from the trusted time, for the status and the doctor. Pure."""
+"""Describes jumps of the clock, for the status, the doctor and `accept-clock`. Pure."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class ClockStatus(Struct, frozen=True, kw_only=True):
         )
 
     def advice(self) -> str:
-        accept = "turn on NTP, or run `sos cluster accept-clock`"
+        accept = "run `sos cluster accept-clock`, which first shows what would expire"
         if self.accepted_in_s is not None:
             wait = describe_duration(max(self.accepted_in_s, 60), units_max=2)
             accept = (
@@ -44,3 +44,36 @@ class ClockStatus(Struct, frozen=True, kw_only=True):
             )
         right = "is right, as after downtime or a restore" if self.offset_s > 0 else "is right"
         return f"if the clock is wrong, set it, and nothing else is needed. If it {right}, {accept}"
+
+
+class DueCounts(Struct, frozen=True):
+    """What a decision about the clock makes due, once no pause of the lifecycle holds it."""
+
+    locks: int = 0
+    versions: int = 0
+    history_states: int = 0
+    snapshots: int = 0
+
+    def describe(self) -> str:
+        return (
+            f"locks {self.locks:,}, versions {self.versions:,}, states of history "
+            f"{self.history_states:,}, snapshots {self.snapshots:,}"
+        )
+
+
+class DoubtedJump(Struct, frozen=True, kw_only=True):
+    """A forward jump before which the clock may have been behind."""
+
+    id: str
+    since_ms: int  # Dates from this time on may be too early.
+    end_ms: int
+    size_s: int
+    is_confirmable: bool  # Nothing proves that the clock was wrong.
+    due: DueCounts | None = None  # In a dry run, what confirming it adds to the jumps before it.
+
+    def describe(self) -> str:
+        size = describe_duration(self.size_s, units_max=2)
+        return (
+            f"the clock jumped forward by {size} to {format_time(self.end_ms)}, so the locks and "
+            f"the expiry of what was written since {format_time(self.since_ms)} are up to that late"
+        )

@@ -25,7 +25,7 @@ from sos.status.capacity_types import (
     ReplicationStatus,
     StorageReport,
 )
-from sos.status.clock_types import ClockStatus
+from sos.status.clock_types import ClockStatus, DoubtedJump
 from sos.status.drive_types import DriveStatus
 from sos.status.mirror_types import MirrorStatus, RemoteMirror
 
@@ -414,6 +414,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     drives: list[DriveStatus] = []  # Empty unless this is a store on several drives.
     advice: str = ""  # What to do about the most urgent drive, or else the first warning.
     clock: ClockStatus | None = None  # None while the clocks agree with the trusted time.
+    doubted_jumps: list[DoubtedJump] = []  # Those that the operator can confirm as downtime.
     # The cluster's pause stops no rule. See ``sos.catalog.rules.lifecycle.is_idle_pause``.
     is_lifecycle_pause_idle: bool = False
     is_history_paused: bool = False  # The cluster's pause holds a history window or a schedule.
@@ -423,6 +424,12 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     def replica_number(self) -> int | None:
         """The number of replicas of each blob, or None under full replication."""
         return None if self.replication is None else self.replication.number
+
+    def describe_doubts(self) -> str:
+        """Describe the newest jump of the clock that may be downtime, or return ""."""
+        count = len(self.doubted_jumps)
+        others = f" (the last of {count} jumps)" if count > 1 else ""
+        return self.doubted_jumps[-1].describe() + others if count else ""
 
     def describe_pauses(self) -> str:
         """Return a sentence that says what is paused where, or "" if nothing is held back."""

@@ -24,7 +24,7 @@ from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.commands import DueUpload, DueVersion, Expire, SetLifecycleProgress
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Rejection, VersionPosition
-from sos.catalog.schema.tables import LIFECYCLE_SCANS
+from sos.catalog.schema.tables import LIFECYCLE_SCANS, TRUSTED_TIME
 from sos.link.jobs import Job
 from sos.service.ingest.uploads import abort_idle_uploads
 from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
@@ -102,10 +102,11 @@ class LifecycleScan:
         # can add old objects during a pause, so a new scan has to follow it.
         for name in sorted({*stored, *self._progress} - {bucket.name for bucket, _ in active}):
             await self._save_progress(name, None)
+        doubts = self._access.peek(_doubts)
         proposed = 0
         for bucket, rules in active:
             known = stored.get(bucket.name), self._progress.get(bucket.name)
-            start = _starting_point(bucket, rules, now_ms // DAY_MS, known)
+            start = _starting_point(bucket, rules, doubts, now_ms // DAY_MS, known)
             if start.after_key is None:
                 count = await self._expire_new_objects(bucket, rules, now_ms)
             else:
@@ -240,15 +241,26 @@ def _stored_progress(view: View) -> dict[str, LifecycleProgress]:
     }
 
 
+def _doubts(view: View) -> bytes:
+    """Name the jumps that the operator can confirm, which makes more versions due the same day."""
+    time = view.get(TRUSTED_TIME, None)
+    periods = () if time is None else time.wrong_dates
+    return " ".join(period.jump_id for period in periods if period.is_confirmable).encode()
+
+
 def _starting_point(
-    bucket: BucketRecord, rules: Rules, today: int, known: Iterable[LifecycleProgress | None]
+    bucket: BucketRecord,
+    rules: Rules,
+    doubts: bytes,
+    today: int,
+    known: Iterable[LifecycleProgress | None],
 ) -> LifecycleProgress:
-    """Return the furthest of the ``known`` positions that is for the current rules.
+    """Return the furthest of the ``known`` positions that is for the current rules and doubts.
 
     An unfinished scan of an earlier day is completed first, so that interruptions cannot starve the
     last keys. After a finished scan of an earlier day, today's scan starts from the beginning.
     """
-    digest = sha256(b"%d " % bucket.bucket_id + pack_rules(rules)).digest()
+    digest = sha256(b"%d " % bucket.bucket_id + pack_rules(rules) + doubts).digest()
     start = LifecycleProgress(rules_digest=digest, day=today, after_key="")
     furthest = max(
         (scan for scan in known if scan and scan.rules_digest == digest and scan.day <= today),

@@ -22,7 +22,8 @@ def offsets_s(run):
     for machine in run.cluster.machines.values():
         document = status(machine)
         is_named = any(finding.runbook is Runbook.CLOCK_JUMPED for finding in diagnose(document))
-        offsets.append(document["clock"]["offset_s"] if is_named else 0)
+        is_waiting = is_named and document["clock"] is not None  # A past jump can be named too.
+        offsets.append(document["clock"]["offset_s"] if is_waiting else 0)
     return offsets
 
 

@@ -19,6 +19,7 @@ from sos.admin.operations.declaration import (
 from sos.base.names.admin_actions import Admin
 from sos.base.values import value
 from sos.shared.redundancy import AWAY_MAX_S, ERASURE_AFTER_DEFAULT_S
+from sos.status.clock_types import DoubtedJump, DueCounts
 
 
 class NewReplicas(Struct, frozen=True, forbid_unknown_fields=True):
@@ -107,8 +108,18 @@ class LevelChange(Struct, frozen=True):
     previous: int
 
 
+class ClockDecision(Struct, frozen=True, forbid_unknown_fields=True):
+    confirm_downtime: Annotated[
+        tuple[str, ...], Meta(description="The `id` of each doubted jump that was real downtime.")
+    ] = ()
+    dry_run: Annotated[bool, Meta(description="Count what would be due; change nothing.")] = False
+
+
 class ClockAcceptance(Struct, frozen=True):
     moved_s: int  # How far the trusted time has moved. It is negative for a clock that was behind.
+    jumps: list[DoubtedJump] = []  # Those that are still doubted, the oldest first.
+    due: DueCounts | None = None  # In a dry run, what accepting the clock alone makes due.
+    is_partial: bool = False  # The dry run did not count everything.
 
 
 CHANGE_MEMBERS = Operation(
@@ -184,7 +195,10 @@ RAISE_LEVEL = Operation(
 ACCEPT_CLOCK = Operation(
     "POST",
     "/cluster/accept-clock",
-    body=NoArguments,
+    body=ClockDecision,
     reply=ClockAcceptance,
-    audit=Audit("cluster.accept_clock", result=("moved_s",)),
+    errors=(Code.CONFLICT,),
+    audit=Audit(
+        "cluster.accept_clock", arguments=("confirm_downtime", "dry_run"), result=("moved_s",)
+    ),
 )

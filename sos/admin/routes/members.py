@@ -82,6 +82,9 @@ async def raise_level(call: Call, _: NoArguments) -> ops.LevelChange:
 
 
 @ROUTES.serves(ops.ACCEPT_CLOCK)
-async def accept_the_clock(call: Call, _: NoArguments) -> ops.ClockAcceptance:
-    """Set the trusted time to the members' clocks. `moved_s` is 0 if they agreed already."""
-    return ops.ClockAcceptance(moved_s=await accept_clock(call.stores.member) // 1000)
+async def accept_the_clock(call: Call, decision: ops.ClockDecision) -> ops.ClockAcceptance:
+    """Set the trusted time to the members' clocks. `moved_s` is 0 if they agreed already.
+
+    `jumps` lists the forward jumps that are still [doubted](../operating/clocks.md).
+    """
+    return await accept_clock(call.stores.member, decision)

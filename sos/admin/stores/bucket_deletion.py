@@ -110,11 +110,11 @@ class BucketDeletion:
         for entry in page.versions:
             record = view.version(bucket.bucket_id, entry.key, entry.version)
             lock = None if record is None else enforced_lock(view, record)
-            if lock is not None and is_locked(lock, now_ms, bypasses=False):
+            if record is not None and lock is not None and is_locked(lock, now_ms, bypasses=False):
                 raise Conflict(
                     f"nothing was deleted: {bucket.name} keeps its {_contents(bucket)}, because "
                     f"at least one version is locked: {_describe(lock)} on {entry.key!r}"
-                    f"{self._clock_note(lock)}"
+                    f"{self._clock_note(record.lock)}"
                 )
         checked = position.checked + len(page.versions)
         if not page.truncated or page.last is None:
@@ -196,11 +196,13 @@ class BucketDeletion:
             return await self._delete_bucket(replace(command, abandons_uploads=False))
         return not isinstance(result, Rejection)
 
-    def _clock_note(self, lock: ObjectLock) -> str:
+    def _clock_note(self, lock: ObjectLock | None) -> str:
         """Explain a lock that has expired by the local clock, but not by the trusted time."""
         if is_locked(lock, self._clock.wall_ms(), bypasses=False):
             return ""
-        return "; the store's trusted time has not reached that date, and `sos doctor` says why"
+        return (
+            "; the store's trusted time has not reached that date: see `sos cluster accept-clock`"
+        )
 
     def _now_ms(self, bucket: BucketRecord) -> int:
         """Return the time that locks are compared with. Raises: Unavailable.

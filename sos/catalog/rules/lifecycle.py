@@ -46,6 +46,7 @@ from sos.catalog.schema.model import (
     BucketRecord,
     BucketSetting,
     FinishedUpload,
+    ObjectRecord,
     UploadId,
     UploadRecord,
 )
@@ -153,8 +154,16 @@ def decide_expire(view: CatalogView, command: Expire, position: Position) -> Dec
     # Handle noncurrent versions first. Expiring a current version makes it noncurrent, or replaces
     # the null version.
     for due in sorted(command.versions, key=lambda due: due.version is None):
-        if due.rule < len(rules) and not is_switching(bucket, due.key):
-            _expire_version(change, view, bucket, rules[due.rule], due, now_ms, date_ms)
+        if due.rule >= len(rules) or is_switching(bucket, due.key):
+            continue
+        current = change.current(due.key)
+        if current is None or not is_expired(view, bucket, rules[due.rule], due, current, now_ms):
+            continue
+        if due.version is None and not current.is_marker:
+            change.delete(due.key, date_ms, Cause.EXPIRE)
+        else:
+            version = current.version if due.version is None else due.version
+            change.delete_version(due.key, version, Cause.EXPIRE)
     aborted: dict[UploadId, UploadRecord] = {}
     for upload, rule in command.uploads:
         record = view.upload(upload)
@@ -172,34 +181,25 @@ def decide_expire(view: CatalogView, command: Expire, position: Position) -> Dec
     return Decision(Done(existed=bool(writes)), writes)
 
 
-def _expire_version(
-    change: BucketChange,
+def is_expired(
     view: CatalogView,
     bucket: BucketRecord,
     rule: LifecycleRule,
     due: DueVersion,
+    current: ObjectRecord,
     now_ms: int,
-    date_ms: int,
-) -> None:
-    """Expire a version if it is due at ``now_ms``. A delete marker gets ``date_ms``."""
-    key = due.key
-    current = change.current(key)
-    if current is None:
-        return
+) -> bool:
+    """Return whether ``rule`` expires a version. ``current`` is the key's current version."""
     if due.version is not None:
-        if due.version != current.version and _is_noncurrent_due(
+        return due.version != current.version and _is_noncurrent_due(
             view, bucket, rule, due, current.modified_ms, now_ms
-        ):
-            change.delete_version(key, due.version, Cause.EXPIRE)
-        return
-    if not rule.covers(key, current.size_bytes, current.tags):
-        return
+        )
+    if not rule.covers(due.key, current.size_bytes, current.tags):
+        return False
     written_ms = age_start_ms(view, current.modified_ms)
-    if not current.is_marker:
-        if is_due(rule.expiry_ms(written_ms), now_ms):
-            change.delete(key, date_ms, Cause.EXPIRE)
-    elif not current.older and is_due(rule.marker_expiry_ms(written_ms), now_ms):
-        change.delete_version(key, current.version, Cause.EXPIRE)
+    if current.is_marker:
+        return not current.older and is_due(rule.marker_expiry_ms(written_ms), now_ms)
+    return is_due(rule.expiry_ms(written_ms), now_ms)
 
 
 def _is_noncurrent_due(

@@ -9,14 +9,16 @@ argument.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any, cast
 
+from sos.base.values import value
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow, Rows
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import ObjectLock, ObjectRecord
 from sos.catalog.schema.results import Done
-from sos.catalog.schema.tables import TRUSTED_TIME
+from sos.catalog.schema.tables import LIFECYCLE_PAUSES, TRUSTED_TIME, Table
 from sos.catalog.schema.trusted_time import (
     RECORD_AGE_MS_MAX,
     ClockJump,
@@ -91,6 +93,25 @@ def enforced_lock(view: Rows, record: ObjectRecord) -> ObjectLock | None:
     return lock._replace(until_ms=min(until_ms, NUMBER_MAX))
 
 
+def assuming(view: CatalogView, time: TrustedTime | None) -> CatalogView:
+    """Return a view in which the rules see ``time`` and no lifecycle pause. Only reports use it."""
+    return cast("CatalogView", _AssumedTime(view, time))
+
+
+@value(kw_only=False)
+class _AssumedTime:
+    view: CatalogView
+    time: TrustedTime | None
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self.view, name)
+
+    def get(self, table: Table[Any, Any], key: object) -> object:
+        if table is TRUSTED_TIME:
+            return self.time
+        return None if table is LIFECYCLE_PAUSES else self.view.get(table, key)
+
+
 def doubtful_periods(time: TrustedTime) -> Iterator[WrongDates]:
     """Yield the periods with wrong dates, and those that the pending clock jumps would add."""
     yield from time.wrong_dates
@@ -108,4 +129,4 @@ def early_dates(jump: ClockJump, earlier_jumps_ms: int = 0) -> WrongDates | None
     if jump.size_ms < 0:  # The clock is still wrong, so the true time can be any later one.
         return WrongDates(jump.doubted_since_ms, NUMBER_MAX, early_ms=NUMBER_MAX)
     end_ms = jump.at_ms + earlier_jumps_ms + jump.size_ms
-    return WrongDates(jump.doubted_since_ms, end_ms, early_ms=jump.size_ms)
+    return WrongDates(jump.doubted_since_ms, end_ms, jump.size_ms, 0, jump.is_confirmable)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final, NamedTuple
 
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.values import value
 from sos.catalog.schema.fields import Codec, number
 from sos.shared.since import Since
@@ -31,6 +31,7 @@ class ClockJump(NamedTuple):
     # If the clock turns out to be ahead of the trusted time, the dates that writes got since this
     # time are too early. None if the store may simply have been switched off.
     doubted_since_ms: int | None = None
+    is_confirmable: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False  # As in ``WrongDates``.
 
 
 class WrongDates(NamedTuple):
@@ -43,6 +44,13 @@ class WrongDates(NamedTuple):
     end_ms: int
     early_ms: int = 0
     late_ms: int = 0
+    # Nothing proves that the clock was wrong, so the operator may confirm that it was downtime.
+    is_confirmable: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
+
+    @property
+    def jump_id(self) -> str:
+        """Names the jump that made the dates too early. A merged period gets a new name."""
+        return f"{(self.end_ms - self.early_ms) // 1000}+{self.early_ms // 1000}"
 
 
 @value()
@@ -50,7 +58,7 @@ class TrustedTime:
     """A time that has certainly been reached, and how the clock differs from it."""
 
     trusted_ms: int
-    revision: int = 0  # Rises whenever ``jumps`` changes.
+    revision: int = 0  # Rises whenever ``jumps`` changes, and with a confirmation.
     # The jumps that are not accepted yet, the oldest first. A backward jump is the only one.
     jumps: tuple[ClockJump, ...] = ()
     # The last large jump that was accepted. A later jump may undo it.

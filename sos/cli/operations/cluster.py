@@ -6,6 +6,7 @@ import json
 import os
 import secrets
 import time
+from collections.abc import Iterator
 from typing import Final
 
 import click
@@ -14,14 +15,14 @@ from sos.admin.client import AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.encryption import ROTATE_CLUSTER_KEY, NewClusterKey
-from sos.admin.operations.members import ACCEPT_CLOCK, RAISE_LEVEL
+from sos.admin.operations.members import ACCEPT_CLOCK, RAISE_LEVEL, ClockAcceptance, ClockDecision
 from sos.base.text.durations import describe_duration
 from sos.cli.confirmation import confirm, require_terminal
 from sos.cli.credentials import data_option
 from sos.cli.operations.cluster_settings import set_setting, show
 from sos.cli.options import UserPath, fail
 from sos.cli.quantities import Timespan
-from sos.cli.replies import ask
+from sos.cli.replies import ask, print_reply
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.config.cluster_key import check_new_key
@@ -32,6 +33,10 @@ _POLL_S: Final = 0.3
 _NO_CHANGE: Final = (
     "the cluster already had this key, so this command changed nothing; to rotate the key again, "
     "name a file that does not exist"
+)
+_DOWNTIME_QUESTION: Final = (
+    "Confirm downtime, which can end compliance locks? Answer yes only if the clock was right "
+    "before each such jump, and the store was off or paused for all of it."
 )
 _PHASES: Final = {
     "trust": "1/3 members learn to trust the new key",
@@ -74,28 +79,62 @@ def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool
 @cluster.command("accept-clock", short_help="Declare that the clock is right after a jump.")
 @admin_option
 @data_option
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option(
+    "--confirm-downtime", "downtime", metavar="ID", multiple=True,
+    help="Confirm that the store was really off or paused during this doubted jump. Repeatable.",
+)  # fmt: skip
+@click.option("--dry-run", is_flag=True, help="Only show the jumps, and what would become due.")
+@click.option("--yes", is_flag=True, help="Do not ask. This alone confirms no downtime.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def accept_clock(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool) -> None:
+def accept_clock(
+    admin: AdminEndpoint,
+    data: str | None,
+    downtime: tuple[str, ...],
+    dry_run: bool,
+    yes: bool,
+    as_json: bool,
+) -> None:
     """Declare that the clocks of the nodes are right, although they have jumped.
 
-    After a jump, lifecycle rules, history and object locks keep to the store's trusted time.
-    `sos doctor` shows both times. This command sets the trusted time to the clock, so all that is
-    due by the clock expires. Check the clocks first. If the store was created with a clock that
-    was far behind, turn on NTP instead, which lets no object expire early.
+    After a jump, lifecycle rules, history and object locks keep to the store's trusted time. This
+    command shows what would become due, and sets the trusted time to the clock. Check the clocks
+    first. If the store was created with a clock that was far behind, turn on NTP instead.
+
+    If the clock may have been behind before a jump, the jump stays doubted, and earlier locks end
+    late. Once you confirm that it was downtime, they end on their date.
     """
-    if not yes:
+    if not (yes or dry_run):
         require_terminal("accepting a wrong clock lets objects and locks expire early")
+        plan, _ = ask(admin, data, ACCEPT_CLOCK, ClockDecision(downtime, dry_run=True))
+        click.echo("\n".join(_clock_lines(plan)))
         confirm("Accept the clock, and let all that is due by it expire?", is_required=True)
-    accepted, document = ask(admin, data, ACCEPT_CLOCK, NoArguments())
-    if as_json:
-        click.echo(json.dumps(document, indent=2))
-    elif accepted.moved_s == 0:
-        click.echo("nothing changed: no jump of the cluster's clock was waiting; see `sos doctor`")
-    else:
-        direction = "forward" if accepted.moved_s > 0 else "back"
-        distance = describe_duration(abs(accepted.moved_s), units_max=2)
-        click.echo(f"accepted the clock: the trusted time moved {direction} by {distance}")
+        shown = tuple(jump.id for jump in plan.jumps if jump.due is not None)
+        downtime = shown if shown and click.confirm(_DOWNTIME_QUESTION) else ()
+    reply, document = ask(admin, data, ACCEPT_CLOCK, ClockDecision(downtime, dry_run))
+    print_reply(document, as_json, *_clock_lines(reply, () if dry_run else downtime))
+
+
+def _clock_lines(reply: ClockAcceptance, confirmed: tuple[str, ...] = ()) -> Iterator[str]:
+    direction = "forward" if reply.moved_s > 0 else "back"
+    move = f"{direction} by {describe_duration(abs(reply.moved_s), units_max=2)}"
+    if reply.moved_s and reply.due is not None:
+        yield f"accepting the clock moves the trusted time {move}"
+        yield f"  due to end or expire then: {reply.due.describe()}"
+    elif reply.moved_s:
+        yield f"accepted the clock: the trusted time moved {move}"
+    elif not confirmed:
+        yield "nothing changed: no jump of the cluster's clock was waiting"
+    yield from (f"confirmed jump {name} as downtime" for name in confirmed)
+    for jump in reply.jumps:
+        yield f"doubted jump {jump.id}: {jump.describe()}"
+        if not jump.is_confirmable:
+            yield "  this stays: the clock had stepped back, or the feature level was below 22"
+        elif jump.due is None:
+            yield f"  if it was downtime, add --confirm-downtime {jump.id}"
+        else:
+            yield f"  also due if you confirm it as downtime: {jump.due.describe()}"
+    if reply.is_partial:
+        yield "the store is too large to count at once, so more than this may become due"
 
 
 @cluster.command("rotate-key", short_help="Change the cluster key without downtime.")

@@ -208,7 +208,7 @@ def _member_parts(state: ClusterStatus, is_narrow: bool) -> Iterator[Part]:
 
 def _feature_lines(state: ClusterStatus) -> Iterator[str]:
     """Describe the optional features that are in use."""
-    yield from filter(None, (_backup_line(state), state.describe_pauses()))
+    yield from filter(None, (_backup_line(state), state.describe_pauses(), state.describe_doubts()))
     if state.clock is not None and state.clock.may_be_downtime:  # Otherwise it is a warning.
         yield state.clock.describe()
     yield from _history_lines(state)

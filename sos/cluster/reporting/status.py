@@ -29,10 +29,11 @@ from sos.cluster.reporting.replication import (
     replication_from_rows,
 )
 from sos.cluster.reporting.stalls import leader_warnings, refused_upload_warnings
+from sos.cluster.time.jumps import doubted_jumps
 from sos.host.filesystem.lookup import name_exists
 from sos.status.capacity import raw_space, usable_bytes
 from sos.status.capacity_types import FailureTolerance, ReplicationStatus
-from sos.status.clock_types import ClockStatus
+from sos.status.clock_types import ClockStatus, DoubtedJump
 from sos.status.drive_types import DriveStatus
 from sos.status.drives import with_drives
 from sos.status.forecast import HISTORY_DAYS, forecast_full
@@ -152,6 +153,7 @@ def formed_status(
         backups_running=len(backups.holds),
         history=history,
         clock=_clock_status(member),
+        doubted_jumps=_doubted_jumps(member),
         lifecycle_paused=pause.is_set,
         is_lifecycle_pause_idle=pause.is_idle,
         is_history_paused=pause.holds_history,
@@ -290,6 +292,13 @@ def _clock_status(member: LocalMember) -> ClockStatus | None:
         offset_s=time.offset_ms // 1000,
         accepted_in_s=None if wait_ms is None else wait_ms // 1000,
     )
+
+
+def _doubted_jumps(member: LocalMember) -> list[DoubtedJump]:
+    time = member.consensus.trusted_clock.current
+    if time is None or member.leader is None:
+        return []
+    return [jump for jump in doubted_jumps(time) if jump.is_confirmable]
 
 
 def _clock_warnings(member: LocalMember) -> list[str]:

@@ -7,6 +7,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.reporting.telemetry import log
 from sos.catalog.rules.history.leased_snapshots import expired_snapshots
 from sos.catalog.rules.history.reads import histories, owning_bucket
@@ -14,6 +15,7 @@ from sos.catalog.rules.history.schedules import is_due
 from sos.catalog.rules.history.trimming import needs_trim
 from sos.catalog.rules.history.wrong_marks import has_future_marks
 from sos.catalog.rules.task_state import running_tasks
+from sos.catalog.rules.versions import default_retention
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.mirroring.mirror_leases import EndMirrorLeases
 from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS
@@ -59,20 +61,37 @@ class HistorySteps:
         self._next_history = owners[-1].bucket_id + 1 if len(owners) == BUCKETS_EXAMINED_MAX else 0
         date_ms = time.later_ms
         expiry_ms = time.earlier_ms
-        due = (schedule.bucket for schedule in schedules if is_due(view, schedule, date_ms))
+        schedule_ms = _schedule_ms(view, time)
+        due = (schedule.bucket for schedule in schedules if is_due(view, schedule, schedule_ms))
         expired = (
             owner.bucket for owner in owners if expired_snapshots(view, owner.bucket, expiry_ms)
         )
         untrimmed = (owner.bucket_id for owner in owners if needs_trim(view, owner, expiry_ms))
         misdated = (owner.bucket_id for owner in owners if _needs_repair(view, owner, time))
+        tasks = (task.target for task in running_tasks(view) if not _waits(view, task.target, time))
         return [
             *(RepairMarks(bucket_id=bucket_id, now_ms=date_ms) for bucket_id in misdated),
-            *(RunSchedule(bucket=bucket, now_ms=date_ms) for bucket in due),
-            *(AdvanceTask(target=task.target, now_ms=date_ms) for task in running_tasks(view)),
+            *(RunSchedule(bucket=bucket, now_ms=schedule_ms) for bucket in due),
+            *(AdvanceTask(target=target, now_ms=date_ms) for target in tasks),
             *(EndMirrorLeases(bucket=bucket, now_ms=expiry_ms) for bucket in expired),
             *(TrimHistory(bucket_id=bucket_id, now_ms=expiry_ms) for bucket_id in untrimmed),
             *([SweepMirror(now_ms=date_ms)] if view.has_rows(LEFTOVERS.prefix) else []),
         ]
+
+
+def _schedule_ms(view: View, time: ClusterTime) -> int:
+    """Return the time for ``RunSchedule``.
+
+    Below ``LEVEL_SAFE_DEFAULTS``, the snapshots of a jump displace others once it is corrected. The
+    schedule therefore ignores a jump that is too large for downtime.
+    """
+    return time.later_ms - (time.far_ahead_ms if view.level() < LEVEL_SAFE_DEFAULTS else 0)
+
+
+def _waits(view: View, target: str, time: ClusterTime) -> bool:
+    """Return whether a task would start default retentions by a clock that is far ahead."""
+    bucket = view.bucket(target) if time.far_ahead_ms else None
+    return bucket is not None and default_retention(view, bucket) is not None
 
 
 def _needs_repair(view: View, owner: HistoryOwner, time: ClusterTime) -> bool:
@@ -88,6 +107,10 @@ def _following(view: View, time: ClusterTime | None, step: Command, result: Resu
     if isinstance(step, RunSchedule) and isinstance(result, Rejection):
         log.warning("history.schedule.skipped", bucket=step.bucket, why=result.name)
     if result != Done() or time is None:
+        return None
+    if isinstance(step, RunSchedule):
+        return replace(step, now_ms=_schedule_ms(view, time))
+    if isinstance(step, AdvanceTask) and _waits(view, step.target, time):
         return None
     now_ms = time.earlier_ms if isinstance(step, _ExpiringStep) else time.later_ms
     return replace(step, now_ms=now_ms)

@@ -10,17 +10,23 @@ waits in the record, and meanwhile nothing expires by it. The trusted time follo
   store was probably created with a wrong clock.
 
 If the clock undoes a jump, the record keeps only the period in which writes got wrong dates.
+
+A forward jump is doubted if the clock may have been behind before it. Ages then count as if it was,
+until the operator confirms that the jump was downtime. A step back proves that the clock was wrong,
+so a doubt that follows from one cannot be confirmed.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.base.values import value
 from sos.catalog.rules.trusted_time import early_dates
 from sos.catalog.schema.trusted_time import TOLERANCE_MS, ClockJump, TrustedTime, WrongDates
 from sos.shared.lifecycle_rule import DAY_MS
+from sos.status.clock_types import DoubtedJump
 
 WAIT_MS: Final = DAY_MS // 2
 JUMP_MS_MAX: Final = 90 * DAY_MS
@@ -37,6 +43,12 @@ class ClockReading:
     # downtime.
     was_running: bool
     is_test: bool  # A test sets the clock, and each jump counts as time that has passed.
+    marks_confirmable: bool  # Whether the feature level allows ``is_confirmable``.
+
+
+class _Doubt(NamedTuple):
+    since_ms: int | None  # From this time on, writes may have been dated too early.
+    is_confirmable: bool = False
 
 
 def first_time(reading: ClockReading) -> TrustedTime:
@@ -57,7 +69,7 @@ def after_reading(time: TrustedTime, reading: ClockReading, *, created_ms: int) 
     if is_new_jump:
         time = _after_jump(time, reading)
     if reading.is_synchronized:
-        time = accept_clock(time if reading.is_test else _doubt_large_jumps(time))
+        time = accept_clock(time if reading.is_test else _doubt_large_jumps(time, reading))
     while wait_ms(time, created_ms=created_ms) == 0:
         time = _accept_oldest(time)
     if not reading.is_synchronized and time.unconfirmed_since_ms is None:
@@ -66,13 +78,43 @@ def after_reading(time: TrustedTime, reading: ClockReading, *, created_ms: int) 
     return replace(time, revision=time.revision + has_changed)
 
 
-def accept_clock(time: TrustedTime) -> TrustedTime:
-    """Return the record for a clock that is known to be right."""
+def accept_clock(time: TrustedTime, downtime: Collection[str] = ()) -> TrustedTime:
+    """Return the record for a clock that is known to be right.
+
+    ``downtime`` has the ids of the doubted jumps that the operator has confirmed.
+    """
     while time.jumps:
         time = _accept_oldest(time)
     # The clock is right, so an accepted backward jump will not be undone.
     accepted = None if _set_back_ms(time) else time.accepted
-    return replace(time, accepted=accepted, unconfirmed_since_ms=None, step_back=None)
+    periods = tuple(
+        period
+        for period in time.wrong_dates
+        if not (period.is_confirmable and period.jump_id in downtime)
+    )
+    return replace(
+        time, accepted=accepted, unconfirmed_since_ms=None, wrong_dates=periods, step_back=None
+    )
+
+
+def doubted_jumps(time: TrustedTime) -> list[DoubtedJump]:
+    """Return the forward jumps that would still delay expiry after ``accept_clock``."""
+    return [
+        DoubtedJump(
+            id=period.jump_id,
+            since_ms=period.start_ms,
+            end_ms=period.end_ms,
+            size_s=period.early_ms // 1000,
+            is_confirmable=period.is_confirmable,
+        )
+        for period in accept_clock(time).wrong_dates
+        if period.early_ms
+    ]
+
+
+def far_ahead_ms(time: TrustedTime) -> int:
+    """Return the sum of the forward jumps that running time does not get accepted."""
+    return sum(jump.size_ms for jump in time.jumps if _is_far_ahead(time, jump))
 
 
 def wait_ms(time: TrustedTime, *, created_ms: int) -> int | None:
@@ -95,24 +137,39 @@ def total_wait_ms(time: TrustedTime, *, created_ms: int) -> int | None:
     return waited_ms
 
 
-def _doubt_large_jumps(time: TrustedTime) -> TrustedTime:
+def _doubt_large_jumps(time: TrustedTime, reading: ClockReading) -> TrustedTime:
     """Mark the dates from before each large jump as doubtful.
 
     The kernel confirms the clock now, but not the clock that dated the writes before the jump. That
     clock may have been years behind, as in a store that was created without a network. Only the
     operator can confirm that the store was really off for so long.
     """
-    doubted = []
-    for jump in time.jumps:
-        since_ms = time.unconfirmed_since_ms if jump.size_ms > JUMP_MS_MAX else None
-        doubted.append(jump._replace(doubted_since_ms=_earliest([jump.doubted_since_ms, since_ms])))
-    return replace(time, jumps=tuple(doubted))
+    doubt = _Doubt(time.unconfirmed_since_ms, reading.marks_confirmable)
+    jumps = (_doubted(jump, [doubt] if jump.size_ms > JUMP_MS_MAX else []) for jump in time.jumps)
+    return replace(time, jumps=tuple(jumps))
+
+
+def _doubt_of(jump: ClockJump) -> _Doubt:
+    return _Doubt(jump.doubted_since_ms, jump.is_confirmable)
+
+
+def _doubted(jump: ClockJump, doubts: list[_Doubt]) -> ClockJump:
+    """Add ``doubts`` to a jump. It is confirmable only if each of its doubts is."""
+    doubts = [doubt for doubt in (_doubt_of(jump), *doubts) if doubt.since_ms is not None]
+    return jump._replace(
+        doubted_since_ms=_earliest([doubt.since_ms for doubt in doubts]),
+        is_confirmable=min((doubt.is_confirmable for doubt in doubts), default=False),
+    )
+
+
+def _is_far_ahead(time: TrustedTime, jump: ClockJump) -> bool:
+    return jump.size_ms > JUMP_MS_MAX + _set_back_ms(time)
 
 
 def _needed_ms(time: TrustedTime, jump: ClockJump, created_ms: int) -> int | None:
-    if jump.size_ms > 0:
-        return WAIT_MS if jump.size_ms <= JUMP_MS_MAX + _set_back_ms(time) else None
-    return WAIT_MS if -jump.size_ms <= JUMP_MS_MAX else max(WAIT_MS, jump.at_ms - created_ms)
+    if jump.size_ms < -JUMP_MS_MAX:
+        return max(WAIT_MS, jump.at_ms - created_ms)
+    return None if _is_far_ahead(time, jump) else WAIT_MS
 
 
 def _set_back_ms(time: TrustedTime) -> int:
@@ -136,30 +193,34 @@ def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
     if (late_ms := _total_ms(undone)) > 0:
         time = _with_period(time, WrongDates(undone[-1].at_ms + kept_ms, date_ms, late_ms=late_ms))
 
-    # Collect the times from which writes may have been dated too early. The new jump records the
-    # earliest, in case the clock proves to be right.
-    doubts_ms = [jump.doubted_since_ms for jump in undone]
+    # The new jump records the doubts about earlier dates, in case the clock proves to be right.
+    doubts = [_doubt_of(jump) for jump in undone]
     if gap_ms < -TOLERANCE_MS:
         # Writes are now dated by the trusted time, which lacks any downtime before this jump.
-        doubts_ms.append(time.trusted_ms)
+        doubts.append(_Doubt(time.trusted_ms))
     if step_ms < 0:
         time = _with_step_back(time, date_ms, step_ms)
     else:
         # A step forward that undoes at least half of a step back is a correction, not downtime.
         if (back := time.step_back) is not None and 2 * step_ms >= -back.size_ms:
-            doubts_ms.append(back.at_ms)
+            doubts.append(_Doubt(back.at_ms))
             time = replace(time, step_back=None)
         if reading.was_running:  # The clock may have been behind until now.
-            doubts_ms.append(time.unconfirmed_since_ms)
+            doubts.append(_Doubt(time.unconfirmed_since_ms, reading.marks_confirmable))
         elif step_ms <= JUMP_MS_MAX:  # After downtime, a new setting of the clock begins.
             time = replace(time, unconfirmed_since_ms=None)
 
     if abs(gap_ms - kept_ms) > TOLERANCE_MS:
-        kept.append(ClockJump(time.trusted_ms, gap_ms - kept_ms, _earliest(doubts_ms)))
+        kept.append(_doubted(ClockJump(time.trusted_ms, gap_ms - kept_ms), doubts))
     if len(kept) > _ITEMS_MAX:
-        older, newer = kept[-2:]
-        doubt_ms = _earliest([older.doubted_since_ms, newer.doubted_since_ms])
-        kept[-2:] = [ClockJump(newer.at_ms, older.size_ms + newer.size_ms, doubt_ms)]
+        # Merge the smallest neighbours, unless their sum would be too large to be accepted. The
+        # newest jump stays apart, because the clock may undo it.
+        index = min(range(len(kept) - 2), key=lambda index: _total_ms(kept[index : index + 2]))
+        older, newer = kept[index : index + 2]
+        if (size_ms := older.size_ms + newer.size_ms) <= JUMP_MS_MAX:
+            kept[index : index + 2] = [
+                _doubted(newer._replace(size_ms=size_ms), [_doubt_of(older)])
+            ]
     return replace(time, jumps=tuple(kept))
 
 
@@ -184,6 +245,12 @@ def _accept_oldest(time: TrustedTime) -> TrustedTime:
         start_ms = 0
         if accepted is not None and accepted.size_ms + TOLERANCE_MS >= -jump.size_ms:
             start_ms = accepted.at_ms
+        # A jump that the clock has taken back was not downtime.
+        periods = (
+            period._replace(is_confirmable=period.is_confirmable and period.end_ms <= trusted_ms)
+            for period in time.wrong_dates
+        )
+        time = replace(time, wrong_dates=tuple(periods))
         time = _with_period(time, WrongDates(start_ms, trusted_ms, late_ms=-jump.size_ms))
         time = _with_step_back(time, trusted_ms, jump.size_ms)
         accepted = ClockJump(trusted_ms, jump.size_ms)
@@ -199,14 +266,18 @@ def _accept_oldest(time: TrustedTime) -> TrustedTime:
 def _with_period(time: TrustedTime, period: WrongDates) -> TrustedTime:
     periods = [*time.wrong_dates, period]
     if len(periods) > _ITEMS_MAX:
-        older, newer = periods[:2]
+        # Merge the oldest neighbours of one kind, so that a proof absorbs no mere doubt.
+        kinds = [period.is_confirmable for period in periods]
+        index = min(range(_ITEMS_MAX), key=lambda index: kinds[index] != kinds[index + 1])
+        older, newer = periods[index : index + 2]
         merged = WrongDates(
             start_ms=min(older.start_ms, newer.start_ms),
             end_ms=max(older.end_ms, newer.end_ms),
             early_ms=older.early_ms + newer.early_ms,
             late_ms=max(older.late_ms, newer.late_ms),
+            is_confirmable=older.is_confirmable and newer.is_confirmable,
         )
-        periods[:2] = [merged]
+        periods[index : index + 2] = [merged]
     return replace(time, wrong_dates=tuple(periods))
 
 

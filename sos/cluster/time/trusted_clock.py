@@ -7,17 +7,18 @@ a record to an entry that it writes anyway, and writes one by itself only when t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from math import inf
 from typing import Final, NamedTuple, Protocol
 
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.tables import TRUSTED_TIME
 from sos.catalog.schema.trusted_time import RECORD_AGE_MS_MAX, TOLERANCE_MS, RecordTime, TrustedTime
 from sos.catalog.store.views import View
 from sos.cluster.time import jumps
+from sos.shared.lifecycle_rule import DAY_MS
 
 _JITTER_MS: Final = 1000  # Two readings of the clocks that differ by less than this count as equal.
 
@@ -35,6 +36,10 @@ class ClusterTime(NamedTuple):
     earlier_ms: int  # What is older than this may expire.
     later_ms: int  # The date of a new write.
     record: TrustedTime | None = None  # None below ``LEVEL_TRUSTED_TIME``.
+
+    @property
+    def far_ahead_ms(self) -> int:
+        return 0 if self.record is None else jumps.far_ahead_ms(self.record)
 
 
 class PeerClocks(Protocol):
@@ -96,7 +101,7 @@ class TrustedClock:
         self._has_unrecorded_jump = False
         clock_ms = self._majority_time_ms()
         if clock_ms is not None and level >= LEVEL_TRUSTED_TIME:
-            time = self._after_reading(time, max(clock_ms, 0), wall_ms, monotonic_ms)
+            time = self._after_reading(time, max(clock_ms, 0), wall_ms, monotonic_ms, level)
         self._set_current(time, monotonic_ms)
         if clock_ms is None or self._has_unrecorded_jump:
             return None
@@ -131,12 +136,23 @@ class TrustedClock:
             return None
         return self._command(self.current)
 
-    def record_of_acceptance(self) -> RecordTime | None:
-        """Return the command that accepts every jump that the last ``update`` left waiting."""
+    def record_of_acceptance(self, downtime: Collection[str] = ()) -> RecordTime | None:
+        """Return the command that applies ``accept_clock`` to the result of the last ``update``."""
         time = self.current
-        if time is None or not time.jumps:
+        if time is None or not (time.jumps or downtime):
             return None
-        return self._command(replace(jumps.accept_clock(time), revision=time.revision + 1))
+        accepted = jumps.accept_clock(time, downtime)
+        return self._command(replace(accepted, revision=time.revision + 1))
+
+    @property
+    def retention_start_ms_max(self) -> int | None:
+        """The latest date from which a retention may count. It changes only once a day.
+
+        It precedes any jump that is too large for downtime, even before ``update`` has seen one.
+        """
+        if (time := self.current) is None or self._is_test:
+            return None
+        return (time.later_ms - jumps.far_ahead_ms(time) + jumps.JUMP_MS_MAX) // DAY_MS * DAY_MS
 
     def wait_ms(self, time: TrustedTime) -> int | None:
         """Return the running time until the clock is accepted, or None if it never will be."""
@@ -170,7 +186,7 @@ class TrustedClock:
         return replace(stored, trusted_ms=trusted_ms)
 
     def _after_reading(
-        self, time: TrustedTime | None, clock_ms: int, wall_ms: int, monotonic_ms: int
+        self, time: TrustedTime | None, clock_ms: int, wall_ms: int, monotonic_ms: int, level: int
     ) -> TrustedTime:
         own_ms = [wall_ms] if self._clock.is_synchronized() else []
         synchronized_ms = (*own_ms, *self._peers.synchronized_clocks_ms())
@@ -179,6 +195,7 @@ class TrustedClock:
             is_synchronized=any(abs(ms - clock_ms) <= TOLERANCE_MS for ms in synchronized_ms),
             was_running=self._was_running,
             is_test=self._is_test,
+            marks_confirmable=level >= LEVEL_SAFE_DEFAULTS,
         )
         if time is None:
             self._has_unrecorded_jump = True

@@ -407,6 +407,14 @@ def _check_clock(status: ClusterStatus) -> Iterator[Finding]:
             what=clock.describe(),
             do=clock.advice(),
         )
+    if doubts := status.describe_doubts():
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.CLOCK_JUMPED,
+            what=doubts,
+            do="if the store was really off or paused, run `sos cluster accept-clock`, and answer "
+            "yes to its question about downtime. If the clock had been behind, nothing is needed",
+        )
 
 
 def _check_lifecycle(status: ClusterStatus) -> Iterator[Finding]:

@@ -5,7 +5,9 @@ import os
 import subprocess
 import sys
 import time
+from base64 import b64encode
 from contextlib import contextmanager
+from hashlib import md5
 
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
@@ -49,10 +51,17 @@ class Server(Machine):
             self.wait_ready(len(self.drives))
             yield
 
-    def sos(self, *words):
+    def sos(self, *words, stdin=None):
         variables = {**self.variables, "SOS_DATA": f"{self.directory}/d{{1...9}}"}
         command = [sys.executable, "-m", "sos", *words]
-        return subprocess.run(command, env=variables, capture_output=True, text=True)
+        return subprocess.run(command, env=variables, stdin=stdin, capture_output=True, text=True)
+
+    def answering(self, typed, *words):
+        """Run a command whose input is a terminal."""
+        keyboard, terminal = os.openpty()
+        with open(keyboard, "wb", buffering=0) as keys, open(terminal, "rb") as stdin:
+            keys.write(typed.encode())
+            return self.sos(*words, stdin=stdin)
 
     def succeeds(self, *words):
         done = self.sos(*words)
@@ -63,7 +72,8 @@ class Server(Machine):
         with RawClient(host="127.0.0.1", port=self.s3_port, credentials=credentials) as client:
             client.signer.now = time.time() + self.error_s
             pairs = tuple((name.replace("_", "-"), text) for name, text in query.items())
-            return client.request(method, path, query=pairs, body=body)
+            headers = {"content-md5": b64encode(md5(body).digest()).decode()} if body else None
+            return client.request(method, path, query=pairs, headers=headers, body=body)
 
     def put(self, path, body=b"", **query):
         response = self.request("PUT", path, body, **query)

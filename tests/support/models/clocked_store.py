@@ -27,6 +27,7 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.peers.state import PeerState
 from sos.cluster.schedulers.feed_expiry import FeedExpiry
 from sos.cluster.schedulers.history_steps import HistorySteps
+from sos.cluster.time.jumps import doubted_jumps
 from sos.cluster.time.trusted_clock import TrustedClock
 from sos.service.catalog_access.dating_clock import DatingClock
 from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
@@ -127,6 +128,12 @@ class ClockedStore:
         self.clock.error_ms = error_ms
         self.start()
 
+    def pause(self, duration_ms):
+        """Pause as a virtual machine does, without the kernel's knowledge."""
+        self.clock.true_ms += duration_ms
+        self.tick()
+        self.tick()
+
     def run_for(self, duration_ms):
         """Run the leader's work at the start, at the end, and a few times in between."""
         self.tick()
@@ -171,6 +178,16 @@ class ClockedStore:
         self.written.append(Written(key, true_ms, stored.version))
         self.run_for(2000)
         return self.written[-1]
+
+    def doubts(self):
+        """Return the ids of all doubted jumps, whether or not they can be confirmed."""
+        return [jump.id for jump in doubted_jumps(self.trusted_clock.update().record)]
+
+    def accept_clock(self, confirmed=()):
+        self.trusted_clock.update()
+        if (command := self.trusted_clock.record_of_acceptance(confirmed)) is not None:
+            self.do(command)
+        self.tick()
 
     def is_expired(self, written):
         """Propose the expiry by the node's own clock, which apply must not believe."""

@@ -1,10 +1,15 @@
 """P44: one start with a wrong clock ends nothing early, and needs no operator afterwards."""
 
+from dataclasses import replace
+
 import pytest
 
-from sos.base.features import LEVEL_TEAMS
+from sos.base.features import LEVEL, LEVEL_TEAMS, LEVEL_TRUSTED_TIME
+from sos.catalog.schema.commands import DeleteObject
 from sos.catalog.schema.feed.change_tables import EVENTS
+from sos.catalog.schema.model import ALWAYS
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import StartRollback
 from sos.catalog.schema.snapshots.history import TRIM_ROWS_MAX
 from sos.shared.lifecycle_rule import DAY_MS
 from tests.support.models.clocked_store import (
@@ -16,7 +21,9 @@ from tests.support.models.clocked_store import (
     YEAR_MS,
     clocked_store,
 )
+from tests.support.samples.catalog import ROOT
 from tests.support.samples.feed import set_feed
+from tests.support.samples.history import create_snapshot
 
 WAIT_MS = 12 * HOUR_MS + MINUTE_MS
 EXPIRY_MS = (EXPIRY_DAYS + 1) * DAY_MS  # Objects expire at the next midnight.
@@ -158,7 +165,7 @@ def test_jump_of_over_90_days_needs_ntp_or_the_operator(store, evidence):
     if evidence == "ntp":
         store.clock.has_ntp = True
     else:
-        store.do(store.trusted_clock.record_of_acceptance())
+        store.accept_clock()
     store.run_for(MINUTE_MS)
 
     assert store.offset_ms == 0
@@ -233,6 +240,142 @@ def test_snapshot_of_a_fast_start_prunes_no_older_one(store):
     store.run_for(1000)
 
     assert store.scheduled()[:-1] == before
+
+
+@pytest.mark.parametrize(
+    ("level", "error_ms"), [(LEVEL, 2 * DAY_MS), (LEVEL, YEAR_MS), (LEVEL_TRUSTED_TIME, YEAR_MS)]
+)
+def test_corrected_fast_start_displaces_no_snapshot(tmp_path, level, error_ms):
+    with clocked_store(tmp_path, level=level) as store:
+        store.set_schedule(DAY_MS // 1000)
+        store.run_for(4 * DAY_MS + DAY_MS // 2 - store.clock.true_ms % DAY_MS)
+        before = store.scheduled()
+
+        store.restart(error_ms=error_ms)
+        store.run_for(MINUTE_MS)
+        store.restart()
+        store.run_for(MINUTE_MS)
+
+        for day in range(SCHEDULED_KEEP):
+            assert [old for old in before if old in store.scheduled()] == before[day:]
+            store.run_for(DAY_MS)
+        assert len(store.scheduled()) == SCHEDULED_KEEP
+
+
+@pytest.mark.parametrize(
+    ("off_days", "run_ms"),
+    [([22 / 24] * 30, 2 * HOUR_MS), ([1] * 15 + [35] * 3, MINUTE_MS), ([80] * 20, MINUTE_MS)],
+)
+def test_store_that_seldom_runs_needs_no_operator(store, off_days, run_ms):
+    written = store.write()
+    for days in off_days:
+        store.restart(off_ms=int(days * DAY_MS))
+        store.run_for(run_ms)
+        assert store.trusted_clock.wait_ms(store.trusted_clock.current) is not None, "degraded"
+        assert store.date_ms() < store.trusted_clock.retention_start_ms_max
+
+    store.run_for(WAIT_MS)
+
+    assert store.offset_ms == 0
+    assert store.is_unlocked(written)
+
+
+@pytest.mark.parametrize("pause_count", [1, 20])
+@pytest.mark.parametrize("is_accepted_at_once", [False, True])
+def test_confirmed_pauses_end_locks_on_their_date(store, pause_count, is_accepted_at_once):
+    for _ in range(pause_count):
+        written = store.write()
+        store.write()
+        store.pause(2 * DAY_MS)
+        if is_accepted_at_once:
+            store.accept_clock()
+    store.accept_clock()
+    assert store.keys_at(written.true_ms + 1000) is Rejection.CLOCK_WAS_WRONG
+    assert not store.is_unlocked(written), "P44: the lock ended without a confirmation"
+
+    store.accept_clock(store.doubts())
+
+    assert store.doubts() == []
+    assert store.keys_at(written.true_ms + 1000) == {other.key for other in store.written[:-1]}
+    assert store.is_unlocked(written)
+
+
+def test_old_store_that_ntp_meets_can_be_confirmed(store):
+    written = store.write()
+    store.clock.has_ntp = True
+    store.restart(off_ms=100 * DAY_MS)
+    store.run_for(MINUTE_MS)
+    assert not store.is_unlocked(written), "P44: the lock ended without a confirmation"
+
+    store.accept_clock(store.doubts())
+
+    assert store.is_unlocked(written)
+    assert store.is_expired(written)
+
+
+def test_confirmation_covers_only_the_jumps_that_it_names(store):
+    store.pause(HOUR_MS)
+    shown = store.doubts()
+    written = store.write()
+    store.pause(3 * DAY_MS)
+
+    store.accept_clock(shown)
+
+    assert len(store.doubts()) == 1
+    assert not store.is_unlocked(written), "P44: the lock ended without a confirmation"
+
+
+def test_jump_that_the_clock_took_back_cannot_be_confirmed(store):
+    store.clock.error_ms = 5 * DAY_MS
+    store.run_for(WAIT_MS)
+    store.clock.error_ms = 0
+    store.run_for(WAIT_MS)
+    [doubt] = store.doubts()
+
+    store.accept_clock([doubt])
+
+    assert store.doubts() == [doubt]
+
+
+def test_rollback_starts_no_retention_by_a_clock_that_is_years_ahead(store):
+    store.write()
+    store.do(create_snapshot("full", bucket="locked", now_ms=store.date_ms()))
+    delete = DeleteObject(access_key=ROOT, bucket="locked", key="key-0", condition=ALWAYS)
+    store.do(replace(delete, modified_ms=store.date_ms()))
+    rollback = {"snapshot": "full", "undo_snapshot": "undo", "now_ms": store.date_ms()}
+    store.do(StartRollback(access_key=ROOT, bucket="locked", **rollback))
+
+    store.restart(error_ms=10 * YEAR_MS)
+    store.run_for(MINUTE_MS)
+    store.restart()
+    store.run_for(MINUTE_MS)
+
+    with store.catalog.store.view() as view:
+        restored = view.object(view.bucket("locked").bucket_id, "key-0")
+    assert not restored.is_marker
+    assert restored.lock.until_ms <= store.clock.true_ms + LOCK_DAYS * DAY_MS
+
+
+@pytest.mark.parametrize("level", [LEVEL_TRUSTED_TIME, LEVEL])
+@pytest.mark.parametrize("is_set_while_running", [False, True])
+def test_record_of_a_slow_start_cannot_be_confirmed(tmp_path, level, is_set_while_running):
+    """The downtime was real, but the write came after it."""
+    with clocked_store(tmp_path, level=level) as store:
+        store.restart(off_ms=60 * DAY_MS, error_ms=-YEAR_MS)
+        written = store.write()
+        if is_set_while_running:
+            store.clock.error_ms = 0
+        else:
+            store.restart()
+        store.run_for(MINUTE_MS)
+        store.pause(HOUR_MS)
+
+        store.accept_clock(store.doubts())
+
+        assert not store.is_unlocked(written), "P44: the lock ended early"
+        assert not store.is_expired(written), "P44: the object expired early"
+        with store.catalog.store.view() as view:
+            assert view.level() == level
 
 
 @pytest.mark.parametrize("write_count", [1, TRIM_ROWS_MAX + 5])

@@ -85,7 +85,7 @@ def needs_trim(view: CatalogView, owner: HistoryOwner, now_ms: int) -> bool:
         bucket is None
         or not bucket.keeps_history
         or view.has_rows(TRIM_RANGES.prefix + packed(owner.bucket_id))
-        or bool(_expired_marks(view, owner.bucket_id, bucket, now_ms, limit=1))
+        or bool(expired_marks(view, owner.bucket_id, bucket, now_ms, limit=1))
     )
 
 
@@ -104,7 +104,7 @@ def decide_trim_history(view: CatalogView, command: TrimHistory, position: Posit
     after: History | None
     if queued := next(bucket_rows(view, TRIM_RANGES, bucket_id), None):
         after, writes = _trim_range(view, bucket_id, before, queued)
-    elif marks := _expired_marks(view, bucket_id, bucket, command.now_ms, limit=TRIM_ROWS_MAX):
+    elif marks := expired_marks(view, bucket_id, bucket, command.now_ms, limit=TRIM_ROWS_MAX):
         after, writes = _expire(view, bucket_id, before, marks, position)
     else:
         after = None
@@ -153,7 +153,7 @@ def _is_in_snapshot(view: CatalogView, bucket_id: int, span: ImageSpan) -> bool:
     return snapshot is not None and snapshot.number < span.until
 
 
-def _expired_marks(
+def expired_marks(
     view: CatalogView, bucket_id: int, bucket: BucketRecord | None, now_ms: int, *, limit: int
 ) -> list[TimeMark]:
     """Return the oldest marks that precede the window, or that belong to a discarded one."""
