@@ -138,6 +138,17 @@ tests:
           - {labels: '{alertname="SosDiskLow"}', value: 1}
           - {labels: '{alertname="SosDiskFull"}', value: 1}
 
+  - name: uploads no longer fit, although the reserve is free
+    interval: 1m
+    input_series:
+      - *leader
+      - {series: 'sos_uploads_lack_space{process="core"}', values: 1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="SosUploadsLackSpace"}', value: 1}
+
   - name: a disk is slow, corrupts replicas and fills up
     interval: 1m
     input_series:

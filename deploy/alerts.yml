@@ -76,6 +76,15 @@ groups:
           summary: "{{ or $labels.drive $labels.instance }} is below its disk reserve, or has no working blob disk: new writes are refused"
           action: "Run sos doctor. Mount a missing disk; otherwise delete objects (or versions, in a versioned bucket) or enlarge the disk. Writes resume automatically."
           runbook: docs/operating/runbooks.md#disk-is-low
+
+      - alert: SosUploadsLackSpace
+        expr: sos_uploads_lack_space == 1
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ or $labels.drive $labels.instance }} has refused uploads for lack of space"
+          action: "Run sos doctor, which lists what holds the space. Delete objects (or versions, in a versioned bucket) or add space."
+          runbook: docs/operating/runbooks.md#disk-is-low
       - alert: SosDiskFull
         expr: sos_disk_full == 1
         labels: {severity: page}

@@ -101,6 +101,10 @@ class StorageFull(Unavailable):
     """Too many disks are full, nearly full or out of service. Nothing was stored."""
 
 
+class BodyDoesNotFit(StorageFull):
+    """The announced size exceeds the free space. Clients see the message."""
+
+
 class Shortage(Unavailable):
     """A library ran out of memory, descriptors or reader slots. This does not imply corruption."""
 

@@ -52,3 +52,16 @@ class EncodingRoom(NamedTuple):
             return 0
         fragment_bytes = max(self.backlog_bytes, upload_bytes) // self.data_fragments
         return Purpose.REPAIR.kept_bytes(reserve_bytes) + fragment_bytes
+
+    def admits(self, room_bytes: int, reserve_bytes: int, size_bytes: int, rest_bytes: int) -> bool:
+        """Return whether a disk takes the last ``rest_bytes`` of an upload's file."""
+        kept_bytes = self.kept_bytes(reserve_bytes, size_bytes)
+        return room_bytes - max(rest_bytes, 1) >= max(kept_bytes - reserve_bytes, 0)
+
+
+class UploadRoom(NamedTuple):
+    """The space above the reserve on a member's roomiest disk, if it is less than ample."""
+
+    room_bytes: int
+    reserve_bytes: int
+    is_nearly_full: bool

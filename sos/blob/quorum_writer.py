@@ -19,7 +19,7 @@ from typing import Final
 from sos.base.checksum import crc64nvme
 from sos.base.disk_health import SLOW_SYNC_S
 from sos.base.failpoints import hit
-from sos.base.free_space import UPLOAD, Claim
+from sos.base.free_space import Claim
 from sos.base.limits import (
     BLOB_DURABLE_S_MAX,
     BLOCK_BYTES,
@@ -141,7 +141,7 @@ class BlobWriter:
                     upload, await self._receive(chunks, size_bytes), members, quorum
                 )
             else:
-                await self._stream(upload, chunks, members, quorum)
+                await self._stream(upload, chunks, members, quorum, size_bytes or 0)
             hit("put.replicate.sent")
             upload.finish()
             await upload.wait_for_quorum()
@@ -170,10 +170,12 @@ class BlobWriter:
         chunks: AsyncIterator[Buffer],
         members: Sequence[PeerAddress],
         quorum: int,
+        size_bytes: int,
     ) -> None:
+        claim = Claim(size_bytes=size_bytes)  # A member with several disks chooses one that fits.
         for member in self._choose_members(members, quorum):
             upload.streams.append(
-                self._open_stream(member, upload.blob_id, upload.moved, self._memory.ledger)
+                self._open_stream(member, upload.blob_id, upload.moved, self._memory.ledger, claim)
             )
         async with aclosing(to_pieces(chunks, self._clock)) as pieces:
             async for piece in pieces:
@@ -272,7 +274,7 @@ class BlobWriter:
         blob_id: BlobId,
         changed: Callable[[], None],
         ledger: BufferLedger,
-        claim: Claim = UPLOAD,
+        claim: Claim,
     ) -> ReplicaStream:
         if member.node == self._self_id:
             return ReplicaStream(

@@ -18,6 +18,7 @@ from msgspec import Meta
 
 from sos.base import wire
 from sos.base.features import LEVEL
+from sos.base.free_space import EncodingRoom, UploadRoom
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.reporting.trace import Batch, Poll
@@ -123,6 +124,8 @@ class NodeState:
     # The policy can trail the catalog's by half a second. Apply checks the quorum again.
     policy: PlacementPolicy = field(default_factory=lambda: FULL_REPLICATION)
     without_room: tuple[NodeId, ...] = ()  # The members that have no space for new blobs.
+    rooms: tuple[tuple[NodeId, UploadRoom], ...] = ()  # The members that lack space for some blobs.
+    encoding_room: EncodingRoom = field(default_factory=EncodingRoom)  # Set only with ``rooms``.
     is_provisioned: bool = False  # The core has applied ``Config.provisioning``.
     stalled: tuple[NodeId, ...] = ()  # The members that are connected, but whose disks hang.
     trusted_offset_ms: int | None = None  # The trusted time minus the monotonic clock.

@@ -195,6 +195,7 @@ async def serve(
         )
         serving.set_result(services)
         run_in_background(partial(front.uploads.check_forever, services.bodies.try_upload), stack)
+        link.refused_uploads = lambda: front.uploads.report() or services.bodies.space.report()
         open_bulk(gateway, services, inheritance.sockets["private-bulk"], stack)
         link.set_serving()
         _watch_disk(
@@ -237,7 +238,6 @@ async def _open_front_end(
     )
     link.on_trace(tracer.answer)
     uploads = UploadHealth(clock, inheritance.gateway if config.node.gateways > 1 else None)
-    link.refused_uploads = uploads.report
     app = S3App(
         settings=settings,
         ids=SystemIds(),

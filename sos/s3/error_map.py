@@ -9,6 +9,7 @@ from typing import Final, assert_never
 
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import (
+    BodyDoesNotFit,
     ExcessiveClockSkew,
     FeatureNotEnabled,
     MembersChanged,
@@ -122,6 +123,11 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
                 "The clock of this node differs from that of the others, and this bucket has"
                 " a history window, lifecycle rules or locks",
                 "Please use another node, or set the clock",
+            )
+        case BodyDoesNotFit():
+            return (
+                f"The body does not fit into the store: {error}",
+                "Free space, or try again, because erasure coding may be freeing space",
             )
         case StorageFull():
             return (

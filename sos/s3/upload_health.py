@@ -15,7 +15,7 @@ import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from sos.base.errors import NodeFull, StorageFull, Unavailable
+from sos.base.errors import BodyDoesNotFit, NodeFull, StorageFull, Unavailable
 from sos.base.limits import BODY_IDLE_S_MAX, INLINE_BYTES_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.s3.error_map import unavailable_error
@@ -84,8 +84,8 @@ class UploadHealth:
     def failed(
         self, record: RequestRecord, wire: WireHead, answer: S3Error, cause: Exception
     ) -> None:
-        """Note the failure of any request. A client's own mistake does not count."""
-        if record.operation in _UPLOADS:
+        """Note the failure of any request. A client's own mistake or size does not count."""
+        if record.operation in _UPLOADS and not isinstance(cause, BodyDoesNotFit):
             self._count(answer, cause, needs_blob=_needs_blob(wire))
 
     def report(self) -> RefusedUploads | None:

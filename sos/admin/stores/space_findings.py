@@ -31,7 +31,7 @@ async def space_findings(
     open_view: Callable[[], View], members: Sequence[MemberStatus], *, is_converted: bool = False
 ) -> list[Finding]:
     """Return the largest uses of space, or nothing while every member has room."""
-    if not (short := [*filter(_is_short, members)]):
+    if not (short := [*filter(_is_short, members)] or [*filter(_refuses_for_space, members)]):
         return []
     other_files = max(map(_other_files, short))
     if is_converted:
@@ -72,6 +72,11 @@ def _is_short(row: MemberStatus) -> bool:
         row.is_short_of_space or disk.is_nearly_full or disk.room_bytes < disk.reserve_bytes
         for disk in disks
     )
+
+
+def _refuses_for_space(row: MemberStatus) -> bool:
+    refused = row.storage.refused_uploads if row.storage else None
+    return refused is not None and refused.is_nearly_full
 
 
 def _uses(view: View, bucket: BucketRecord) -> Iterator[_Use]:

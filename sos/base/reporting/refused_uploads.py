@@ -1,4 +1,4 @@
-"""A gateway's report that it refuses all uploads, which its core passes to the leader. Pure."""
+"""A gateway's report that it refuses uploads, which its core passes to the leader. Pure."""
 
 from __future__ import annotations
 
@@ -13,3 +13,4 @@ class RefusedUploads(Struct, frozen=True, kw_only=True):
     only_blobs: bool = False  # Inline bodies succeed, or none was sent.
     lacks_space: bool = False  # The last error blames full or missing disks.
     gateway: int | None = None  # The gateway's number, if the node has several.
+    is_nearly_full: bool = False  # Only the upload in ``reason`` failed, and smaller ones may fit.

@@ -658,8 +658,7 @@ class BlobDirectory:
         room_bytes = self.free_bytes()
         rest_bytes = max(claim.size_bytes, stop) - start
         if claim.purpose is Purpose.UPLOAD:
-            kept_bytes = self.encoding_room.kept_bytes(self._reserve_bytes, stop)
-            fits = room_bytes > max(kept_bytes + rest_bytes - self._reserve_bytes, 0)
+            fits = self.encoding_room.admits(room_bytes, self._reserve_bytes, stop, rest_bytes)
         elif room_bytes > rest_bytes:
             fits = True
         elif claim.purpose is Purpose.REPAIR and blob_id is not None:

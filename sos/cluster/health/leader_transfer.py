@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sos.base.disk_health import HANDOVER_SLOW_FOR_S, DiskClass, classify, is_clearly_faster
+from sos.base.free_space import UploadRoom
 from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.model import NodeId
@@ -35,6 +36,7 @@ class DiskReport:
     - ``wait_s``: the longest recent or unfinished call of the core or a gateway, or 0 if short.
     - ``unfinished_s``: the age of the core's oldest unfinished call, or 0 if short.
     - ``finished_s``: the core's longest recent finished call, or 0 if short or before 0.9.0.
+    - ``room``: the space for an upload, or None if it is ample or before 0.10.0.
     """
 
     sync_s: float | None
@@ -45,6 +47,7 @@ class DiskReport:
     wait_s: float = 0.0
     unfinished_s: float = 0.0
     finished_s: float = 0.0
+    room: UploadRoom | None = None
 
     @property
     def usual_s(self) -> float:

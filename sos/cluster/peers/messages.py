@@ -16,6 +16,7 @@ from msgspec.structs import asdict, astuple
 
 from sos.base import wire
 from sos.base.features import LEVEL_BASE
+from sos.base.free_space import UploadRoom
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.names.roles import Role
 from sos.base.packing import PackingError, unpack
@@ -168,6 +169,7 @@ class Disk(Message, frozen=True, tag=16):
     wait_ms: object = 0
     unfinished_ms: object = 0
     finished_ms: object = 0
+    room: UploadRoom | None = None
 
     @classmethod
     def of(cls, disk: DiskReport) -> Disk:
@@ -181,10 +183,11 @@ class Disk(Message, frozen=True, tag=16):
             round(disk.wait_s * 1000),
             round(disk.unfinished_s * 1000),
             round(disk.finished_s * 1000),
+            disk.room,
         )
 
     def encode(self) -> bytes:
-        if self.finished_ms:
+        if self.finished_ms or self.room:
             return wire.encode(self)
         return self._encode_through("unfinished_ms" if self.wait_ms else "is_hung")
 
@@ -198,6 +201,7 @@ class Disk(Message, frozen=True, tag=16):
             wait_s=_seconds(self.wait_ms),
             unfinished_s=_seconds(self.unfinished_ms),
             finished_s=_seconds(self.finished_ms),
+            room=self.room,
         )
 
 

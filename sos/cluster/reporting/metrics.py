@@ -227,6 +227,14 @@ class CoreMetrics:
         gauge("sos_disk_total_bytes", "Size of the data disk", lambda: disk.total_bytes)
         gauge("sos_disk_low", "1 if free space is below the reserve", lambda: disk.is_low)
         gauge(
+            "sos_uploads_lack_space",
+            "1 if this node has refused uploads for lack of space, until space is freed",
+            lambda: any(
+                gateway.refused_uploads and gateway.refused_uploads.lacks_space
+                for gateway in member.link.connections
+            ),
+        )
+        gauge(
             "sos_disk_full",
             "1 if there is no space for log entries",
             lambda: disk.is_full,

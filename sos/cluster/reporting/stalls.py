@@ -36,7 +36,7 @@ def leader_warnings(leader: LocalMember) -> list[StatusWarning]:
 
 
 def refused_upload_warnings(member: LocalMember) -> list[StatusWarning]:
-    """Return a warning for each node that refuses all uploads. A follower knows only of itself."""
+    """Return a warning for each node that refuses uploads. A follower knows only of itself."""
     warnings = []
     for row in member.raft.members.members:
         storage = member.peers.storage(NodeId(row.node))
@@ -49,6 +49,8 @@ def refused_upload_warnings(member: LocalMember) -> list[StatusWarning]:
             f"{subject} has refused every upload{size} for {refused.duration_s} s, the last with: "
             f"{printable(refused.reason)}"
         )
+        if refused.is_nearly_full:
+            text = f"the store is nearly full: {name} {printable(refused.reason)}"
         warnings.append(StatusWarning(WarningCode.UPLOADS_REFUSED, text, row.name))
     return warnings
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 from sos.base.errors import Corruption
+from sos.base.free_space import EncodingRoom
 from sos.base.reporting.telemetry import log
+from sos.catalog.rules.erasure import encoding_room
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.catalog.store.views import View
 from sos.cluster.local_member import LocalMember
 from sos.config.model import DOMAIN_FLAG
 from sos.link.protocol import MemberState, NodeState
@@ -38,9 +41,11 @@ class GatewayState:
         member = self._member
         members = member.raft.members
         leader = member.raft.leader
-        policy = self._policy()
+        policy = self._read(placement_policy, self._published.policy)
         admission = member.storage.disk_admission
         reachable = {member.node, *member.connected()}
+        reports = ((node, member.peers.disk(node)) for node in map(NodeId, sorted(members.nodes)))
+        rooms = tuple((node, disk.room) for node, disk in reports if disk and disk.room)
         state = NodeState(
             node=member.node,
             cluster_id=member.record.cluster_id,
@@ -67,6 +72,8 @@ class GatewayState:
             policy=policy,
             is_provisioned=self._is_provisioned,
             without_room=tuple(admission.low_members(members)),
+            rooms=rooms,
+            encoding_room=self._read(encoding_room, EncodingRoom()) if rooms else EncodingRoom(),
             stalled=tuple(member.peers.stalled(members)),
         )
         if state != self._published:
@@ -89,12 +96,12 @@ class GatewayState:
         self._member.consensus.ticker.tick_soon()  # The published position names the generation.
         self._loop.call_later(keep_old_s, self._remove_old_generations)
 
-    def _policy(self) -> PlacementPolicy:
-        # If the row is corrupt, the gateways keep the last policy, which is only a hint to them.
+    def _read[T](self, query: Callable[[View], T], fallback: T) -> T:
+        # If a row is corrupt, the gateways get the fallback. The value is only a hint to them.
         # Apply or the scrub handles the corruption.
         with suppress(Corruption), self._member.store.view() as view:
-            return placement_policy(view)
-        return self._published.policy
+            return query(view)
+        return fallback
 
     def _other_domains(self) -> tuple[str, ...] | None:
         """Return the S3 domains of other members that differ from this node's.

@@ -213,6 +213,7 @@ class Reporter:
             wait_s=wait_s if stretches_deadlines(wait_s) else 0.0,
             unfinished_s=unfinished_s if stretches_deadlines(unfinished_s) else 0.0,
             finished_s=finished_s if stretches_deadlines(finished_s) else 0.0,
+            room=member.storage.disk.upload_room(),
         )
 
     def _send(self, peers: Sequence[str], message: messages.Message) -> None:

@@ -34,6 +34,8 @@ from sos.service.erasure.encoding import check_slices, encode
 from sos.service.replicas.plan import Conditions, Planner
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
     from sos.base.reporting.metrics import Metrics
     from sos.base.timing.clock import Clock
     from sos.blob.ids import BlobIds
@@ -117,6 +119,9 @@ class ArrivalEncoder:
         fitting = (size for size in _PART_SIZES if needed[size] * _PARALLEL_PARTS <= share_bytes)
         return max(fitting, default=PART_BYTES_MIN)
 
+    def can_encode(self, blob: BlobId, size_bytes: int, scheme: Scheme, full: set[NodeId]) -> bool:
+        return self._streaming is not None or not self._obstacle(blob, size_bytes, scheme, full)
+
     def count_commit(self, *, is_listed: bool) -> None:
         self._outcomes.add(1, "encoded" if is_listed else Fallback.REFUSED.value)
 
@@ -156,16 +161,27 @@ class ArrivalEncoder:
         All memory is reserved at once, because concurrent bodies could otherwise all run out
         halfway.
         """
+        if obstacle := self._obstacle(blob, size_bytes, scheme, self._full(size_bytes, scheme)):
+            return obstacle
         needed_bytes = _needed_bytes(size_bytes, scheme)
-        if needed_bytes > self._memory.retained_bytes_max:
-            return Fallback.TOO_LARGE
-        if not self._targets(blob, scheme):
-            return Fallback.NO_TARGETS
         if size_bytes and self._streaming is None:
             is_reserved = await self._memory.wait_to_retain(lambda: body.reserve(needed_bytes))
         else:
             is_reserved = body.reserve(needed_bytes)
         return None if is_reserved else Fallback.NO_MEMORY
+
+    def _obstacle(
+        self, blob: BlobId, size_bytes: int, scheme: Scheme, full: set[NodeId]
+    ) -> Fallback | None:
+        if _needed_bytes(size_bytes, scheme) > self._memory.retained_bytes_max:
+            return Fallback.TOO_LARGE
+        return None if self._targets(blob, scheme, full) else Fallback.NO_TARGETS
+
+    def _full(self, size_bytes: int, scheme: Scheme) -> set[NodeId]:
+        """Return the members without room for a fragment. A conversion may use their reserves."""
+        if self._streaming is not None:
+            return set()
+        return self._members.without_room_for(size_bytes // scheme.data)
 
     async def _receive(self, body: RetainedBody, size_bytes: int) -> Fallback | None:
         """Receive the whole body into memory. Return why that was given up, or None.
@@ -185,7 +201,7 @@ class ArrivalEncoder:
     async def _encode(
         self, blob: BlobId, body: RetainedBody, scheme: Scheme
     ) -> WrittenBlob | Fallback:
-        if not (targets := self._targets(blob, scheme)):
+        if not (targets := self._targets(blob, scheme, self._full(body.size_bytes, scheme))):
             return Fallback.NO_TARGETS
         # The first reservation was too small if the client announced no size.
         if not body.reserve(_needed_bytes(body.size_bytes, scheme)):
@@ -237,7 +253,9 @@ class ArrivalEncoder:
             return Fallback.TARGET_SLOW
         return Fallback.TARGET_FULL if isinstance(error, DiskFull | PeerFull) else Fallback.FAILED
 
-    def _targets(self, blob: BlobId, scheme: Scheme) -> list[PeerAddress]:
+    def _targets(
+        self, blob: BlobId, scheme: Scheme, full: Collection[NodeId] = ()
+    ) -> list[PeerAddress]:
         """Return a healthy member for each fragment, or an empty list."""
         state = self._access.link.state
         now = self._clock.monotonic()
@@ -249,7 +267,8 @@ class ArrivalEncoder:
             unusable.update(node for node, until in self._avoided_until.items() if now < until)
             unusable.update(member.node for member in staying if self._writer.is_impaired(member))
         healthy = {member.node: member for member in staying if member.node not in unusable}
-        arguments = state.policy, state.members, Conditions(tuple(healthy), state.without_room)
+        conditions = Conditions(tuple(healthy), (*state.without_room, *full))
+        arguments = state.policy, state.members, conditions
         if self._planner is None or self._planner[0] != arguments:
             self._planner = arguments, Planner(*arguments)
         return [healthy[node] for node in self._planner[1].arrival_targets(blob)]

@@ -25,9 +25,10 @@ from sos.base.errors import (
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.blob.ids import BlobIds
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.model import BlobBody, BlobId, InlineBody
+from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, NodeId
 from sos.catalog.schema.results import Rejection
 from sos.service.objects.server_side_copy import one_piece
+from sos.service.objects.upload_space import NewBlob, UploadSpace
 from sos.service.replicas.placed_writer import PlacedWriter, as_bytes
 from sos.service.replicas.write_window import WriteWindow
 from sos.shared.redundancy import Scheme
@@ -65,6 +66,9 @@ class Encoder(Protocol):
 
     def part_bytes(self, bucket: str) -> int | None:
         """Return a size at which parts in ``bucket`` can be encoded, if there is one."""
+
+    def can_encode(self, blob: BlobId, size_bytes: int, scheme: Scheme, full: set[NodeId]) -> bool:
+        """Return whether ``write`` would try fragments, if the members ``full`` take none."""
 
     def count_commit(self, *, is_listed: bool) -> None:
         """Count a body whose fragments the catalog has listed or refused."""
@@ -179,6 +183,7 @@ class BodyStore:
         self._placed = PlacedWriter(members, writer, reader)
         self._ids = BlobIds(ids)
         self._window = WriteWindow(self._are_disks_slow)
+        self.space = UploadSpace(members, encoder)
 
     def check_space(self, *, for_blob: bool = False) -> None:
         """Check for disk space for new catalog rows, or also for a blob. Raises: StorageFull."""
@@ -264,13 +269,20 @@ class BodyStore:
         self.check_space(for_blob=True)
         encoder = self._encoder
         size_bytes = upload.expected_bytes
+        scheme = None if encoder is None else encoder.scheme_for(bucket)
+        new = NewBlob(blob, size_bytes, scheme)
+        self.space.check(new)
         replicate = partial(self._write_blob, blob, size_bytes=size_bytes)
         write: Replicate = replicate
-        if encoder is not None and (scheme := encoder.scheme_for(bucket)):
+        if encoder is not None and scheme is not None:
             write = partial(
                 encoder.write, blob, size_bytes=size_bytes, scheme=scheme, replicate=replicate
             )
-        return StagedBlob(self, await self._window.run(write, chunks), upload.digests())
+        try:
+            return StagedBlob(self, await self._window.run(write, chunks), upload.digests())
+        except StorageFull, NoMajority:  # A full member can also look unreachable.
+            self.space.note_refusal(new)
+            raise
 
     def _are_disks_slow(self) -> bool:
         return self._link.is_disk_behind(DEADLINE_WAIT_S) or self._link.is_delayed_by_disks()
@@ -287,8 +299,10 @@ class BodyStore:
         policy = policy or state.policy
         try:
             if policy.replicas is not None:
+                placement = self._members.placement(policy)
+                full = self._members.without_room_for(size_bytes or 0)
                 return await self._placed.write(
-                    blob, chunks, self._members.placement(policy), size_bytes=size_bytes
+                    blob, chunks, placement, without_room=full, size_bytes=size_bytes
                 )
             is_current = state.policy.replicas is None
             quorum = (state if is_current else self._members.placement(policy)).write_quorum

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from sos.base.limits import SMALL_BLOB_BYTES_MAX
 from sos.base.names.node_id import name_of
 from sos.blob.location import Fragment, Location, Stripe
 from sos.blob.rpc.handshake import PeerAddress
@@ -99,6 +100,24 @@ class MemberAddresses:
     def down_or_full(self) -> set[NodeId]:
         """Return the ``unreachable`` members, and the members that have no space for blobs."""
         return self.unreachable().union(self._link.state.without_room)
+
+    def without_room_for(self, size_bytes: int, *, only_nearly_full: bool = False) -> set[NodeId]:
+        """Return the members whose disks would refuse a file of this size from an upload."""
+        state = self._link.state
+        if size_bytes <= SMALL_BLOB_BYTES_MAX:  # A group commit needs only some room.
+            size_bytes = 0
+        admits = state.encoding_room.admits
+        return {
+            node
+            for node, (room_bytes, reserve_bytes, is_nearly_full) in state.rooms
+            if not admits(room_bytes, reserve_bytes, size_bytes, size_bytes)
+            and (is_nearly_full or not only_nearly_full)
+        }
+
+    def has_quorum_without(self, nodes: set[NodeId]) -> bool:
+        """Whether the other members that receive new blobs are a write quorum."""
+        others = sum(member.node not in nodes for member in self.staying())
+        return others >= self.placement(self._link.state.policy).write_quorum
 
     def _of_states(self, states: Iterable[MemberState]) -> tuple[PeerAddress, ...]:
         return tuple(self.at(member.node, member.blob_address) for member in states)

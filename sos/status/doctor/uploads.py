@@ -1,4 +1,4 @@
-"""The finding about a node that refuses all uploads."""
+"""The finding about a node that refuses uploads."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _OUTAGES: Final = {Runbook.NO_LEADER, Runbook.WRITES_STALL}
 
 
 def check_uploads(status: ClusterStatus, others: Sequence[Finding]) -> Iterator[Finding]:
-    """Report each node that refuses all uploads, unless one of ``others`` names the cause."""
+    """Report each node that refuses uploads, unless one of ``others`` names the cause."""
     if any(finding.runbook in _OUTAGES for finding in others):
         return
     terms = Terms(status.drives)
@@ -29,6 +29,16 @@ def check_uploads(status: ClusterStatus, others: Sequence[Finding]) -> Iterator[
             continue
         storage = reports.get(warning.peer)
         refused = None if storage is None else storage.refused_uploads
+        if refused is not None and refused.is_nearly_full:
+            grow = "add a drive" if status.drives else "enlarge the disks"
+            yield Finding(
+                severity=Severity.BROKEN,
+                runbook=Runbook.DISK_LOW,
+                what=warning.text,
+                do=f"delete objects or {grow}; with the root key, `sos doctor` also lists what "
+                "holds the space",
+            )
+            continue
         lacks_space = refused is not None and refused.lacks_space
         if lacks_space and is_short:
             continue

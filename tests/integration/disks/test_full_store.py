@@ -5,15 +5,13 @@ import math
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 import pytest
 from botocore.exceptions import ClientError
 
-from sos.base.features import LEVEL
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.fragments import files_of, flip_bit, record_of, wait_encoded
-from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
     BUCKET,
     KIB,
@@ -22,42 +20,17 @@ from tests.support.cluster.objects import (
     content,
     delete_ok,
     get_settled,
-    make_bucket,
     put,
     put_ok,
     until,
 )
 from tests.support.cluster.operator import run, run_json, s3_client
+from tests.support.cluster.small_disks import fill, small_cluster
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
 
 pytestmark = [needs("tmpfs"), pytest.mark.timeout(600)]
-DISK_BYTES = 48 * MIB  # The reserve is 6 MiB.
 DRIVE_BYTES = 128 * MIB
-
-
-@contextmanager
-def small_cluster(directory, nodes=3, disk_bytes=DISK_BYTES):
-    cluster = Cluster(directory, count=nodes, environment={"SOS_TEST_UNLINK_DELAY_S": "0.5"})
-    with ExitStack() as stack:
-        for node in cluster.nodes:
-            node.data.mkdir()
-            stack.enter_context(tmpfs.small_disk(node.data, disk_bytes))
-        stack.enter_context(cluster).start()
-        # These disks can fill before a new cluster adopts the level that keeps room for encoding.
-        until(lambda: cluster.nodes[0].status()["level"] == LEVEL, "the newest level", WAIT_S)
-        make_bucket(cluster.nodes[0])
-        yield cluster
-
-
-def fill(node, *sizes):
-    """Store objects of each size until one is refused, and return them."""
-    stored = {}
-    for size in sizes:
-        body = content("fill", size)
-        while put(node, key := f"fill-{len(stored)}", body) == 200:
-            stored[key] = body
-    return stored
 
 
 @pytest.mark.long

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from sos.base.errors import DiskFull, Unavailable
+from sos.base.free_space import EncodingRoom
 from sos.base.limits import MIB
 from sos.base.timing.clock import SystemClock, SystemIds
 from sos.base.timing.slowdown import Slowdown
@@ -51,6 +52,8 @@ class Gateway:
             members=[member(node=one.id, blob_address=one.address.address) for one in made],
             others=(),
             without_room=(),
+            rooms=(),
+            encoding_room=EncodingRoom(),
             stalled=(),
         )
         link = SimpleNamespace(state=state, applied_index=1, slowdown=slowdown or Slowdown())
