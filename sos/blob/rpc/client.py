@@ -120,7 +120,12 @@ class PutStream:
             await self.commit()
         self._crc64 = combine_crc64nvme(self._crc64, crc, len(data)) if self._size_bytes else crc
         self._size_bytes += len(data)
-        await self._connection.write_data(data, crc)
+        try:
+            await self._connection.write_data(data, crc)
+        except PeerUnreachable:
+            if self._connection.has_frame:  # The peer closed the connection after a rejection.
+                _raise_for(await _read_answer(self._connection))
+            raise
 
     async def commit(self) -> StoredBlob:
         """End the body, and wait until the peer has stored it durably.
