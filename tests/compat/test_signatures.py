@@ -8,11 +8,16 @@ import itertools
 import json
 import time
 from dataclasses import replace
+from email.header import decode_header, make_header
 from urllib.parse import urlsplit
 
 import boto3
 import pytest
+from botocore.auth import HmacV1Auth, HmacV1QueryAuth, S3SigV4Auth, S3SigV4QueryAuth
+from botocore.awsrequest import AWSRequest
 from botocore.config import Config
+from botocore.credentials import Credentials
+from botocore.crt.auth import CrtS3SigV4Auth, CrtS3SigV4QueryAuth
 
 from sos.s3.auth.payload_hash import BUFFERED_BYTES_MAX
 from sos.s3.protocol.chunked import SMALL_CHUNKS_FREE
@@ -360,6 +365,60 @@ def test_empty_headers_are_absent_unless_they_are_digests(store):
     query = [("X-Amz-Security-Token", "")]
     url = store.raw.signer.presign("GET", store.raw.authority, store.path, query)
     assert store.send("GET", url).status == 200
+
+
+# Go has the same spaces. Python also has U+001C to U+001F, which no header may hold.
+SPACES = [space for space in map(chr, range(0x80, 0x3001)) if space.isspace()]
+
+
+def put_signed_by(signer, store, headers, query=""):
+    url = f"http://{store.raw.authority}{store.path}{query}"
+    request = AWSRequest("PUT", url, headers=headers)
+    signer.add_auth(request)
+    return store.send("PUT", request.url, b"", dict(request.headers))
+
+
+def stored_text(store, name):
+    text = store.raw.request("HEAD", store.path).header(name)
+    return str(make_header(decode_header(text))) if text.startswith("=?") else text
+
+
+@pytest.mark.parametrize(
+    "signer", [S3SigV4Auth, S3SigV4QueryAuth, CrtS3SigV4Auth, CrtS3SigV4QueryAuth]
+)
+def test_unicode_spaces_are_accepted_and_stored_unchanged(store, minio, signer):
+    signer = signer(Credentials(ACCESS_KEY, SECRET_KEY), "s3", "us-east-1")
+    for site, space in itertools.product((store, minio), SPACES):
+        headers = {
+            "content-disposition": f"inline; filename=10.15{space}AM{space}",
+            "cache-control": f"private, {space}{space} no-store",
+            "x-amz-meta-title": f"{space}a{space}b{space}",
+        }
+        assert put_signed_by(signer, site, headers).status == 200, ascii(space)
+        assert {name: stored_text(site, name) for name in headers} == headers
+
+
+def test_metadata_in_a_url_keeps_its_outer_unicode_spaces(store):
+    credentials = Credentials(ACCESS_KEY, SECRET_KEY)
+    signer = S3SigV4QueryAuth(credentials, "s3", "us-east-1")
+    assert put_signed_by(signer, store, {}, "?x-amz-meta-title=a%C2%A0").status == 200
+    assert stored_text(store, "x-amz-meta-title") == "a\xa0"
+
+
+def test_v2_signs_metadata_without_its_outer_unicode_spaces(store):
+    credentials = Credentials(ACCESS_KEY, SECRET_KEY)
+    for signer in (HmacV1Auth(credentials), HmacV1QueryAuth(credentials)):
+        assert put_signed_by(signer, store, {"x-amz-meta-title": "a\xa0b\xa0"}).status == 200
+
+
+def test_the_holder_of_a_url_cannot_void_a_signed_header_with_a_space(store, v4):
+    signed = {"ContentDisposition": "attachment", "ContentType": "image/png"}
+    headers = {"content-disposition": "\xa0attachment\xa0", "content-type": "image/png\xa0"}
+    url = presign(v4, "put_object", store, **signed)
+    assert store.send("PUT", url, b"new", headers).status == 200
+    assert [stored_text(store, name) for name in headers] == list(signed.values())
+    url = presign(v4, "put_object", store, IfNoneMatch="*")
+    assert store.send("PUT", url, b"new", {"if-none-match": "*\xa0"}).status == 412
 
 
 def put_without(store, removed):

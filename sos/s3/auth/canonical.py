@@ -8,15 +8,25 @@ a signed AWS API request".
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from itertools import product
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes
 
 from sos.s3.http.head import RequestHead
-from sos.s3.http.parser import raw_headers
+from sos.s3.http.parser import decode_value, raw_headers
 
 _ODD_IN_PATH: Final = re.compile(r"[^A-Za-z0-9\-._~/]")
 _BLANKS: Final = re.compile(r"[ \t]{2,}|\t")
+_JAVASCRIPT_SPACES: Final = re.compile(r"[^\S\x85]+")
+# Each reduces the white space in a header's value as some signers do.
+_REDUCTIONS: Final[tuple[Callable[[str], str], ...]] = (
+    lambda text: _BLANKS.sub(" ", text),  # awscrt
+    lambda text: _BLANKS.sub(" ", text).strip(),  # the AWS SDK for Go
+    # botocore and minio-go. Their spaces differ only in control characters, which no header holds.
+    lambda text: " ".join(text.split()),
+    lambda text: _JAVASCRIPT_SPACES.sub(" ", text).strip(" "),
+)
 
 
 def canonical_request(head: RequestHead, signed_headers: tuple[str, ...], payload: str) -> bytes:
@@ -35,8 +45,11 @@ def canonical_requests(
 ) -> Iterator[bytes]:
     """Yield each canonical request that the client may have signed, ``canonical_request`` first."""
     paths = [_as_text(path) for path in canonical_paths(head)]
+    texts = {_canonical_headers(head, signed_headers): None}  # an ordered set
+    if not "".join(head.header_lines).isascii():
+        texts |= dict.fromkeys(_non_ascii_candidates(head, signed_headers))
     for query in _query_candidates(head):
-        for lines in _header_candidates(head, signed_headers):
+        for lines in texts:
             for path in paths:
                 yield _join(head, path, query, lines, signed_headers, payload)
 
@@ -56,6 +69,10 @@ def _join(
 def _as_text(raw: bytes) -> str:
     """Decode any bytes so that ``_join`` restores them."""
     return raw.decode("utf-8", "surrogateescape")
+
+
+def _as_latin_1(raw: bytes) -> str:
+    return raw.decode("latin-1")
 
 
 def canonical_paths(head: RequestHead) -> list[bytes]:
@@ -129,16 +146,15 @@ def _canonical_headers(head: RequestHead, signed_headers: tuple[str, ...]) -> st
     return _BLANKS.sub(" ", text) if "  " in text or "\t" in text else text
 
 
-def _header_candidates(head: RequestHead, signed_headers: tuple[str, ...]) -> Iterator[str]:
-    """Yield the candidates for the ``name:value`` lines. Only non-ASCII values give several."""
-    text = _canonical_headers(head, signed_headers)
-    yield text
-    if text.isascii():
-        return
-    # The client may have sent Latin-1 and signed that, or sent Latin-1 and signed UTF-8.
-    raw: dict[str, list[bytes]] = {}
-    for name, raw_value in raw_headers(head.header_lines):
-        raw.setdefault(name, []).append(b" ".join(raw_value.split()))
-    as_sent = [(name, b",".join(raw.get(name, []))) for name in signed_headers]
-    yield "".join([f"{name}:{_as_text(value)}\n" for name, value in as_sent])
-    yield "".join([f"{name}:{value.decode('latin-1')}\n" for name, value in as_sent])
+def _non_ascii_candidates(head: RequestHead, signed_headers: tuple[str, ...]) -> Iterator[str]:
+    """Yield the ``name:value`` lines in each way in which signers treat text outside ASCII."""
+    raw: dict[str, list[bytes]] = {name: [] for name in signed_headers}
+    for name, value in raw_headers(head.header_lines):
+        if name in raw:
+            raw[name].append(value)
+    # The client may have signed the text, the bytes as sent, or the UTF-8 of their Latin-1 reading.
+    for decode, reduce in product((decode_value, _as_text, _as_latin_1), _REDUCTIONS):
+        yield "".join(
+            f"{name}:{','.join(reduce(decode(value)) for value in values)}\n"
+            for name, values in raw.items()
+        )

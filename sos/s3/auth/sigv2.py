@@ -122,9 +122,9 @@ def parse_claim(head: RequestHead, target: Target, settings: S3Settings, now_ms:
     else:
         access_key, signature, dates = _parse_header(head, now_ms)
     content = f"{headers.get('content-md5', '')}\n{headers.get('content-type', '')}"
-    amz_lines = "".join(
-        [f"{name}:{headers[name]}\n" for name in sorted(headers) if name.startswith("x-amz-")]
-    )
+    amz_names = [name for name in sorted(headers) if name.startswith("x-amz-")]
+    # Signers trim the Unicode spaces that user metadata keeps.
+    amz_lines = "".join([f"{name}:{headers[name].strip()}\n" for name in amz_names])
     paths = _resource_paths(head, settings)
     queries = _signed_queries(head)
     return ClaimV2(
@@ -150,7 +150,7 @@ def _refuse_unsigned_values(head: RequestHead, signed: Mapping[str, str]) -> Non
     """
     for name, value in head.query:
         lower = name.lower()
-        if lower.startswith("x-amz-") and value.strip() != signed[lower]:
+        if lower.startswith("x-amz-") and value.strip() != signed[lower].strip():
             raise AccessDenied(message=f"The request has two different values for '{lower}'.")
 
 

@@ -13,7 +13,7 @@ from urllib.parse import unquote_to_bytes
 
 from sos.base.limits import HEADER_BYTES_MAX
 from sos.s3.errors import InvalidArgument, InvalidURI, RequestHeaderSectionTooLarge
-from sos.s3.http.parser import WireHead, raw_headers
+from sos.s3.http.parser import WireHead, raw_headers, trim_value
 
 _BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _ABSOLUTE_FORM: Final = (
@@ -188,7 +188,7 @@ def query_headers(head: RequestHead) -> dict[str, str]:
         lower = name.lower()
         if lower.startswith("x-amz-") or (value.strip() and lower in content_headers):
             check_header(name, value)
-            found.setdefault(lower, value.strip())
+            found.setdefault(lower, trim_value(lower, value))
     return found
 
 

@@ -148,14 +148,30 @@ def raw_headers(header_lines: list[str]) -> list[tuple[str, bytes]]:
     return [(name.lower(), text.strip(_BLANKS).encode("latin-1")) for name, _, text in parts]
 
 
+def decode_value(raw: bytes) -> str:
+    """Decode a header's value as UTF-8, or else as Latin-1."""
+    try:
+        return raw.decode()
+    except UnicodeDecodeError:
+        return raw.decode("latin-1")
+
+
+def trim_value(name: str, text: str) -> str:
+    """Remove the white space around a value, except Unicode spaces that belong to a user's text.
+
+    Signers omit these spaces, so anybody could add one to void a signed ``attachment`` or ``*``.
+    """
+    if name.startswith("x-amz-meta-"):
+        return text.strip(_BLANKS)
+    ends_in_parameter = name == "content-disposition" and "=" in text
+    return text.lstrip() if ends_in_parameter else text.strip()
+
+
 def _decode_headers(header_lines: list[str]) -> dict[str, str]:
-    """Decode each value as UTF-8, or else as Latin-1, and join repeated headers."""
+    """Decode each value, and join repeated headers."""
     headers: dict[str, str] = {}
     for name, raw in raw_headers(header_lines):
-        try:
-            text = raw.decode().strip()
-        except UnicodeDecodeError:
-            text = raw.decode("latin-1").strip()
+        text = trim_value(name, decode_value(raw))
         headers[name] = f"{headers[name]},{text}" if name in headers else text
     return headers
 

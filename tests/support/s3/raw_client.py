@@ -391,7 +391,7 @@ class RawClient:
         _, status_text, reason = lines[0].split(" ", 2)
         status = int(status_text)
         pairs = [line.partition(":") for line in lines[1:] if line]
-        headers = tuple((name.lower(), value.strip()) for name, _, value in pairs)
+        headers = tuple((name.lower(), value.strip(" \t")) for name, _, value in pairs)
         lengths = [int(value) for name, value in headers if name == "content-length"]
         has_body = method != "HEAD" and status >= 200 and status not in (204, 304)
         body = self._read_exactly(lengths[0]) if has_body and lengths else b""

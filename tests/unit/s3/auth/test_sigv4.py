@@ -16,7 +16,7 @@ from sos.s3.auth.sigv4 import (
     parse_payload,
     verify,
 )
-from sos.s3.errors import S3Error
+from sos.s3.errors import S3Error, SignatureDoesNotMatch
 from sos.s3.http.head import RequestHead
 from sos.shared.signing_keys import SigningKeys
 from tests.support.s3.requests import (
@@ -142,6 +142,7 @@ def sign_by_hand(
     headers: list[tuple[bytes, bytes]],
     canonical_headers: str,
     query: str = "",
+    later_headers: str = "",
 ) -> RequestHead:
     """Build a GET whose signature covers the given canonical path and headers."""
     stamp = "20261125T000000Z"
@@ -151,13 +152,13 @@ def sign_by_hand(
             "GET",
             canonical_path,
             query,
-            canonical_headers + f"x-amz-date:{stamp}\n",
+            canonical_headers + f"x-amz-date:{stamp}\n" + later_headers,
             ";".join(names),
         ]
     )
     canonical += f"\n{EMPTY_SHA256}"
     scope = f"20261125/{REGION}/s3/aws4_request"
-    digest = hashlib.sha256(canonical.encode()).hexdigest()
+    digest = hashlib.sha256(canonical.encode("utf-8", "surrogateescape")).hexdigest()
     key = SigningKeys().derive(SECRET_KEY, "20261125", REGION)
     text = f"AWS4-HMAC-SHA256\n{stamp}\n{scope}\n{digest}"
     signature = key.sign(text)
@@ -200,13 +201,33 @@ def test_second_canonical_path(sent: str, signed: str) -> None:
         (b"caf\xe9", "café"),  # Latin-1 sent, UTF-8 signed
         (b"caf\xc3\xa9", "cafÃ©"),  # Latin-1 sent (of mojibake), UTF-8 of it signed
         (b"a  b\tc", "a b c"),
+        ("\xa0a \u202f b\u3000".encode(), "a b"),  # botocore and minio-go
+        ("\xa0a  \u202fb\u3000".encode(), "a \u202fb"),  # the AWS SDK for Go
+        ("\xa0a  \u202fb\u3000".encode(), "\xa0a \u202fb\u3000"),  # awscrt
+        (b"a\xa0\x85b", "a b"),  # Python's http.client sends Latin-1.
+        (b"a\xa0\x85b", "a \x85b"),  # So does Node.js, and U+0085 is no space in JavaScript.
+        (b"voil\xc3\xa0 x", "voilÃ x"),  # the same with mojibake
+        (b"\xff\xe2\x80\xafa", "\udcff a"),  # Go keeps bytes that are not UTF-8.
     ],
 )
 def test_header_values_beyond_ascii(raw: bytes, signed: str) -> None:
     """A value verifies whether the client signs the bytes that it sends or their UTF-8 form."""
-    headers = [(b"host", b"h"), (b"x-amz-aa", raw)]
-    head = sign_by_hand("/b", "/b", headers, f"host:h\nx-amz-aa:{signed}\n")
-    assert verify(claim_of(head, MIDNIGHT_MS), SECRET_KEY, head, SigningKeys())
+    for name in ("x-amz-meta-a", "x-other"):
+        assert verify_value(name, raw, signed)
+
+
+def verify_value(name: str, raw: bytes, signed: str) -> Verified:
+    headers = [(b"host", b"h"), (name.encode(), raw)]
+    head = sign_by_hand("/b", "/b", headers, "host:h\n", later_headers=f"{name}:{signed}\n")
+    return verify(claim_of(head, MIDNIGHT_MS), SECRET_KEY, head, SigningKeys())
+
+
+@pytest.mark.parametrize(
+    ("sent", "signed"), [("a\xa0b", "ab"), ("a\u200bb", "a b"), ("a\ufeff", "a"), ("é b", "e b")]
+)
+def test_only_spaces_may_differ_from_the_signed_value(sent: str, signed: str) -> None:
+    with pytest.raises(SignatureDoesNotMatch):
+        verify_value("x-other", sent.encode(), signed)
 
 
 def test_listed_header_that_is_absent_has_an_empty_value() -> None:
