@@ -4,7 +4,14 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support.browser import visit
-from tests.support.cluster.kms_label import KMS, WITH_BUCKET_KEY, configure, kms_rule, label
+from tests.support.cluster.kms_label import (
+    KMS,
+    REPORTED_ARN,
+    WITH_BUCKET_KEY,
+    configure,
+    kms_rule,
+    label,
+)
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.console.objects_page import browse, click, confirm, open_object, stored_keys
 
@@ -53,7 +60,9 @@ def test_restored_version_keeps_its_kms_label(page, s3, bucket):
     expect(page.get_by_text("Restored 1 object.")).to_be_visible()
     assert label(s3.head_object(Bucket=bucket, Key="k")) == WITH_BUCKET_KEY
     page.get_by_role("tab", name="Metadata").click()
-    expect(page.get_by_role("region", name="Properties")).to_contain_text("SSE-KMS, key sos")
+    expect(page.get_by_role("region", name="Properties")).to_contain_text(
+        f"SSE-KMS, key {REPORTED_ARN}"
+    )
     configure(s3, bucket, kms_rule())
     visit(page, f"/buckets/{bucket}/settings")
     card = page.get_by_role("region", name="Default encryption", exact=True)

@@ -14,7 +14,10 @@ from sos.base.values import value
 MASTER_KEY_SETTING: Final = "--master-key-file, --master-key-command or SOS_MASTER_KEY"
 # MinIO's form is arn:aws:kms:NAME, and AWS's is arn:PARTITION:kms:REGION:ACCOUNT:key/NAME.
 _SHORT_ARN: Final = "arn:aws:kms:"
-_ARN: Final = re.compile(rf"arn:[\w-]+:kms:[\w-]*:[\w-]*:key/|{_SHORT_ARN}")
+# Every store reports this region and account, so a client's ARN outlasts a restore or a failover.
+_FULL_ARN: Final = f"{_SHORT_ARN}us-east-1:000000000000:key/"
+_DEFAULT_ALIAS: Final = "alias/aws/s3"  # At AWS, it names the key of a request that names none.
+_ARN: Final = re.compile(rf"arn:[\w-]+:kms:[\w-]*:[\w-]*:(?:key/|(?=alias/))|{_SHORT_ARN}")
 # In a policy, any part of an ARN may be a wildcard or a variable, whose name can contain a colon.
 _ARN_PATTERN: Final = re.compile(r"(?:\$\{[^}]*\}|(?!\$\{).)*:(?:key/)?")
 
@@ -24,7 +27,7 @@ class KmsKey:
     """The names of the key. There are several only while MinIO's variable lists several keys."""
 
     names: tuple[str, ...] = ("sos",)  # The current name is the last.
-    reports_arn: bool = False  # Responses have MinIO's ARN instead of the bare name.
+    minio_compat: bool = False  # Responses have MinIO's form of the ARN.
 
     @property
     def name(self) -> str:
@@ -33,20 +36,20 @@ class KmsKey:
     @property
     def reported_id(self) -> str:
         """The key id in responses."""
-        return _SHORT_ARN + self.name if self.reports_arn else self.name
+        return (_SHORT_ARN if self.minio_compat else _FULL_ARN) + self.name
 
     def is_named_by(self, key_id: str) -> bool:
-        """Whether ``key_id`` is a name of this key, or its ARN in any region and account."""
+        """Whether ``key_id`` is a name or the alias of this key, also in an ARN of any account."""
         prefix = _ARN.match(key_id)
-        return key_id[prefix.end() if prefix else 0 :] in self.names
+        return key_id[prefix.end() if prefix else 0 :] in (*self.names, _DEFAULT_ALIAS)
 
 
 DEFAULT_KMS_KEY: Final = KmsKey()
 
 
 def spellings_of(name: str) -> tuple[str, ...]:
-    """Return the forms of a key's name, for patterns such as ``arn*`` and ``*/NAME``."""
-    return name, _SHORT_ARN + name, f"{_SHORT_ARN}::key/{name}"
+    """Return the key's ids under a name, also for patterns such as ``arn*`` and ``*/NAME``."""
+    return name, _SHORT_ARN + name, f"{_SHORT_ARN}::key/{name}", _DEFAULT_ALIAS
 
 
 def name_in_pattern(pattern: str) -> str:

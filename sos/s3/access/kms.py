@@ -23,6 +23,7 @@ from sos.s3.access.policy.kms_denies import (
     OBJECT_ARN,
     S3_SERVICE,
     VIA_SERVICE,
+    assumed_keys,
 )
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.errors import AccessDenied
@@ -69,6 +70,9 @@ def decide_kms(
             continue
         known = (test for test in statement.conditions if use.bucket or test.key != OBJECT_ARN)
         if replace(statement, conditions=tuple(known)).applies(request):
+            if assumed := ", ".join(assumed_keys(statement)):
+                cause = f"{statement} denies it, as SOS cannot evaluate its condition on {assumed}"
+                return Decision(None, statement, cause)
             return decision_of(statement)
     return _NOT_DENIED
 

@@ -67,7 +67,8 @@ def with_own_key(stored: bytes, kms_key: KmsKey) -> bytes:
     options = BucketEncryption.unpack(stored)
     if not options.kms_key_id or kms_key.is_named_by(options.kms_key_id):
         return stored
-    return options._replace(kms_key_id=kms_key.name).pack()
+    key_id = kms_key.name if kms_key.minio_compat else kms_key.reported_id
+    return options._replace(kms_key_id=key_id).pack()
 
 
 def render_bucket_encryption(stored: bytes) -> bytes:

@@ -1,6 +1,7 @@
 """Parses and renders the headers of SSE-S3, SSE-KMS and SSE-C. Pure.
 
-SSE-KMS is a label on SSE-S3: the master key is the only KMS key, and it takes no context.
+SSE-KMS is a label on SSE-S3: the master key is the only KMS key. An encryption context is checked
+and not stored, because no read names it.
 
 No error quotes a customer key. Source: S3 User Guide, Protecting data with server-side encryption.
 
@@ -18,6 +19,8 @@ from __future__ import annotations
 import hashlib
 from base64 import b64decode, b64encode
 from typing import TYPE_CHECKING, Final
+
+import msgspec
 
 from sos.catalog.schema.model import EncryptionMode, KmsLabel
 from sos.s3.errors import (
@@ -51,6 +54,7 @@ AES256: Final = "AES256"
 AWS_KMS: Final = "aws:kms"
 SSE_HEADER: Final = "x-amz-server-side-encryption"
 KEY_ID_HEADER: Final = f"{SSE_HEADER}-aws-kms-key-id"
+_CONTEXT_HEADER: Final = f"{SSE_HEADER}-context"
 # The names of the algorithm, the key and the key's MD5.
 _SUFFIXES: Final = ("customer-algorithm", "customer-key", "customer-key-md5")
 _CUSTOMER: Final = tuple(f"{SSE_HEADER}-{suffix}" for suffix in _SUFFIXES)
@@ -58,7 +62,8 @@ _SOURCE: Final = tuple(f"x-amz-copy-source-server-side-encryption-{suffix}" for 
 ALGORITHM_HEADER: Final = _CUSTOMER[0]
 BUCKET_KEY_HEADER: Final = f"{SSE_HEADER}-bucket-key-enabled"
 
-ENCRYPTION_HEADERS: Final = frozenset({SSE_HEADER, KEY_ID_HEADER, BUCKET_KEY_HEADER, *_CUSTOMER})
+KMS_HEADERS: Final = frozenset({SSE_HEADER, KEY_ID_HEADER, _CONTEXT_HEADER})
+ENCRYPTION_HEADERS: Final = KMS_HEADERS | {BUCKET_KEY_HEADER, *_CUSTOMER}
 SOURCE_KEY_HEADERS: Final = frozenset(_SOURCE)
 
 _REQUESTS: Final = "Requests specifying Server Side Encryption with Customer provided keys must"
@@ -80,7 +85,7 @@ def parse_encryption(headers: Mapping[str, str], *, is_secure: bool) -> Encrypti
         raise algorithm_not_implemented(algorithm)
     if algorithm not in (None, AES256, AWS_KMS):
         raise _invalid("The encryption method specified is not supported", algorithm)
-    if KEY_ID_HEADER in headers and algorithm != AWS_KMS:
+    if algorithm != AWS_KMS and (KEY_ID_HEADER in headers or _CONTEXT_HEADER in headers):
         raise _invalid(
             "Server Side Encryption with AWS KMS managed key requires HTTP header"
             f" {SSE_HEADER} : {AWS_KMS}"
@@ -93,7 +98,20 @@ def parse_encryption(headers: Mapping[str, str], *, is_secure: bool) -> Encrypti
             " method specified",
             algorithm,
         )
+    if _CONTEXT_HEADER in headers:
+        _check_context(headers[_CONTEXT_HEADER])
     return ServerKey.SSE_KMS if algorithm == AWS_KMS else SSE_S3
+
+
+def _check_context(text: str) -> None:
+    try:
+        msgspec.json.decode(b64decode(text, validate=True), type=dict[str, str])
+    except ValueError as error:
+        message = (
+            f"The header '{_CONTEXT_HEADER}' shall be Base64-encoded UTF-8 string holding JSON"
+            " which represents a string-string map"
+        )
+        raise InvalidArgument(_CONTEXT_HEADER, message=message) from error
 
 
 def parse_bucket_key(headers: Mapping[str, str]) -> bool | None:

@@ -18,7 +18,14 @@ from sos.s3.auth.sigv4 import Payload
 from sos.s3.documents.tagging import TAGGING_HEADER
 from sos.s3.errors import AccessDenied, FeatureNotImplemented
 from sos.s3.http.head import RequestHead, with_query_headers
-from sos.s3.protocol.encryption import AES256, AWS_KMS, KEY_ID_HEADER, SSE_HEADER, check_key_id
+from sos.s3.protocol.encryption import (
+    AES256,
+    AWS_KMS,
+    KEY_ID_HEADER,
+    KMS_HEADERS,
+    SSE_HEADER,
+    check_key_id,
+)
 from sos.s3.routing import operations as ops
 from sos.s3.routing.declaration import Declaration, Request, Resource
 from sos.s3.routing.operations import DeleteObjects, Operation
@@ -103,7 +110,7 @@ def parse_operation(
         and headers.get(SSE_HEADER) in (AES256, AWS_KMS)
         and _stores_nothing(declaration)
     ):
-        accepted |= {SSE_HEADER, KEY_ID_HEADER}  # Some clients add these to every request.
+        accepted |= KMS_HEADERS  # Some clients add these to every request.
     if ops.TIGRIS_VERSION in headers and declaration.operation in SNAPSHOT_READS:
         accepted |= {ops.TIGRIS_VERSION}
         if not is_bucket_name(bucket):

@@ -1,6 +1,7 @@
 """Who may read and write aws:kms objects, and which encryption a copy keeps."""
 
 import json
+from base64 import b64encode
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from typing import NamedTuple
@@ -214,6 +215,41 @@ def test_deny_of_data_keys_covers_every_write(site, bucket):
     bucket.set_default("aws:kms")
     assert (writes(SSE_S3), writes({})) == ({200}, {403})
     assert not site.explain("PutObject", f"{bucket.name}/new").is_allowed
+
+
+def with_context(pairs):
+    return KMS | {f"{SSE}-context": b64encode(json.dumps(pairs).encode()).decode()}
+
+
+def test_transaction_takes_a_key_id_and_a_context(bucket):
+    def code(headers):
+        response = transact(bucket.owner, bucket.name, put("new"), headers=headers)
+        return response.code if response.status != 200 else "ok"
+
+    key_id = f"{SSE}-aws-kms-key-id"
+    assert code(with_context([])) == "InvalidArgument"
+    assert code(KMS | {key_id: "other"}) == "KMS.NotFoundException"
+    assert code(with_context({"a": "b"}) | {key_id: "sos"}) == "ok"
+    assert bucket.ask("GET /BUCKET/new").header(SSE) == "aws:kms"
+
+
+def test_no_context_lifts_a_deny_and_the_refusal_says_why(site, bucket):
+    tenant = "kms:EncryptionContext:tenant"
+    headers = with_context({"tenant": "a", "aws:s3:arn": "arn:aws:s3:::another/key"})
+    assert bucket.put(bucket.owner, "new", headers).status == 200
+    for operator, key, value in (
+        ("StringEquals", tenant, "a"),
+        ("StringNotEquals", tenant, "a"),
+        ("ForAnyValue:StringEquals", "kms:EncryptionContextKeys", "tenant"),
+        ("StringLike", OBJECT_ARN, f"{bucket.arn}/*"),
+    ):
+        user = site.user_with(on(operator, key, value))
+        responses = bucket.put(user, "new", headers), bucket.ask("GET /BUCKET/new", user)
+        assert {response.status for response in responses} == {403}
+        explained = site.explain("GetObject", f"{bucket.name}/new")
+        assert not explained.is_allowed
+        for text in (str(explained), *(response.body.decode() for response in responses)):
+            assert (f"cannot evaluate its condition on {key}" in text) == (key != OBJECT_ARN)
 
 
 def test_deny_of_data_keys_covers_forms_and_presigned_urls(site, bucket):

@@ -2,6 +2,8 @@
 
 import itertools
 import json
+from base64 import b64encode
+from urllib.parse import urlencode
 
 import pytest
 import urllib3
@@ -12,9 +14,12 @@ from tests.support.cluster.encryption import SSE, SSE_C
 from tests.support.cluster.identity import allow, aws_client, create_user
 from tests.support.cluster.kms_label import (
     AES,
+    ALIAS,
+    ALIAS_ARN,
     ARN,
     KMS,
     LABELLED,
+    REPORTED_ARN,
     SPELLINGS,
     SSE_S3,
     WITH_BUCKET_KEY,
@@ -34,6 +39,11 @@ from tests.support.s3.minio import outcome
 
 NAMES = itertools.count()
 KEY_ID = f"{SSE}-aws-kms-key-id"
+CONTEXT = f"{SSE}-context"
+
+
+def context(document):
+    return {"SSEKMSEncryptionContext": b64encode(document).decode()}
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +74,7 @@ def target(bucket):
 
 # --- objects --------------------------------------------------------------------------------------
 @pytest.mark.parametrize("size", [0, 100, 200_000])
-def test_every_spelling_stores_the_label_and_reports_the_name(s3, target, size):
+def test_every_spelling_stores_the_label_and_reports_one_arn(s3, target, size):
     body = b"x" * size
     for spelling in SPELLINGS:
         written = s3.put_object(**target, Body=body, **KMS, **spelling)
@@ -99,8 +109,15 @@ def test_copy_takes_its_label_from_the_request_or_else_from_the_source(s3, targe
     [
         (KMS | {"SSEKMSKeyId": "other"}, "KMS.NotFoundException"),
         (KMS | {"SSEKMSKeyId": ARN + "2"}, "KMS.NotFoundException"),
-        (KMS | {"SSEKMSKeyId": "alias/aws/s3"}, "KMS.NotFoundException"),
-        (KMS | {"SSEKMSEncryptionContext": "eyJhIjoiYiJ9"}, "NotImplemented"),
+        (KMS | {"SSEKMSKeyId": "alias/other"}, "KMS.NotFoundException"),
+        (KMS | {"SSEKMSKeyId": ALIAS_ARN + "2"}, "KMS.NotFoundException"),
+        (KMS | {"SSEKMSEncryptionContext": '{"a": "b"}'}, "InvalidArgument"),
+        *(
+            (KMS | context(document), "InvalidArgument")
+            for document in (b"null", b"[]", b'{"a": 1}', b'{"a": {}}', b'{"a": "\xff"}', b"{")
+        ),
+        (AES | context(b"{}"), "InvalidArgument"),
+        (context(b"{}"), "InvalidArgument"),
         ({"ServerSideEncryption": "aws:kms:dsse"}, "NotImplemented"),
         (AES | {"SSEKMSKeyId": "sos"}, "InvalidArgument"),
         ({"SSEKMSKeyId": "sos"}, "InvalidArgument"),
@@ -125,34 +142,55 @@ def post_form(s3, target, fields):
 def test_form_takes_the_same_options_as_a_put(s3, target):
     for suffix, value, code in (
         ("aws-kms-key-id", "other", b"KMS.NotFoundException"),
-        ("context", "eyJhIjoiYiJ9", b"NotImplemented"),
+        ("context", "{}", b"InvalidArgument"),
         ("bucket-key-enabled", "yes", b"InvalidArgument"),
     ):
         assert code in post_form(s3, target, {SSE: "aws:kms", f"{SSE}-{suffix}": value}).data
     assert error_code(s3.head_object, **target) == "404"
     fields = {SSE: "aws:kms", KEY_ID: ARN, f"{SSE}-bucket-key-enabled": "true"}
     response = post_form(s3, target, fields)
-    assert (response.status, response.headers[KEY_ID]) == (204, "sos")
+    assert (response.status, response.headers[KEY_ID]) == (204, REPORTED_ARN)
     assert label(s3.head_object(**target)) == WITH_BUCKET_KEY
 
 
-def test_presigned_url_takes_the_key_id_from_its_query(s3, target):
-    def put(key_id):
-        def add_query(request, **_):
-            request.url += f"?{SSE}=aws%3Akms&{KEY_ID}={key_id}"
+def put_presigned(s3, target, parameters):
+    def add_query(request, **_):
+        request.url += f"?{urlencode(parameters)}"
 
-        s3.meta.events.register("before-sign.s3.PutObject", add_query)
-        url = s3.generate_presigned_url("put_object", target)
-        s3.meta.events.unregister("before-sign.s3.PutObject", add_query)
-        return urllib3.request("PUT", url, body=b"x")
+    s3.meta.events.register("before-sign.s3.PutObject", add_query)
+    url = s3.generate_presigned_url("put_object", target)
+    s3.meta.events.unregister("before-sign.s3.PutObject", add_query)
+    return urllib3.request("PUT", url, body=b"x")
 
-    assert b"KMS.NotFoundException" in put("other").data
-    assert put("sos").status == 200
+
+def test_presigned_url_takes_the_options_from_its_query(s3, target):
+    def put(name, value):
+        return put_presigned(s3, target, {SSE: "aws:kms", name: value})
+
+    assert b"KMS.NotFoundException" in put(KEY_ID, "other").data
+    assert b"InvalidArgument" in put(CONTEXT, "{}").data
+    assert put(KEY_ID, "sos").status == 200
     assert label(s3.head_object(**target)) == LABELLED
 
 
+@pytest.mark.parametrize("document", ["{}", '{"tenant": "Zürich ~~~???", "empty": ""}'])
+def test_every_write_takes_a_context_that_no_read_needs(s3, bucket, document):
+    def at(key):
+        return {"Bucket": bucket, "Key": key}
+
+    arguments = KMS | context(document.encode())
+    headers = {SSE: "aws:kms", CONTEXT: arguments["SSEKMSEncryptionContext"]}
+    s3.put_object(**at("put"), Body=b"data", **arguments)
+    s3.copy_object(**at("copy"), CopySource=at("put"), **arguments)
+    upload(s3, at("parts"), **arguments)
+    assert post_form(s3, at("form"), headers).status == 204
+    assert put_presigned(s3, at("presigned"), headers).status == 200
+    for key in ("put", "copy", "parts", "form", "presigned"):
+        assert label(s3.get_object(**at(key))) == LABELLED
+
+
 # --- defaults -------------------------------------------------------------------------------------
-@pytest.mark.parametrize("key_id", ["", "sos", ARN])
+@pytest.mark.parametrize("key_id", ["", "sos", ARN, ALIAS])
 def test_default_is_reported_as_it_was_sent_and_labels_new_objects(s3, bucket, target, key_id):
     configure(s3, bucket, kms_rule(key_id))
     assert rule_of(s3, bucket) == kms_rule(key_id)
@@ -240,6 +278,8 @@ def may_write(node, writer, target, arguments):
         ("String{}Equals", "arn:aws:kms:${aws:RequestedRegion}:1:key/sos", True),
         ("Arn{}Like", "arn:aws:kms:us-east-1:*", True),
         ("String{}Like", "*/sos", True),
+        ("String{}Equals", REPORTED_ARN, True),
+        ("String{}Equals", ALIAS_ARN, True),
         ("String{}Equals", ARN + "2", False),
         ("String{}Like", "other*", False),
     ],

@@ -24,6 +24,9 @@ def answers(s3):
         found += [label(s3.put_object(**TARGET, **KMS, **named)), label(s3.head_object(**TARGET))]
     found += [label(upload(s3, TARGET, **KMS)[1]), label(s3.get_object(**TARGET))]
     found += [outcome(s3.put_object, **TARGET, **more, SSEKMSKeyId="my-key") for more in ({}, AES)]
+    for context in ("e30=", "eyJhIjoiYiJ9"):
+        s3.put_object(**TARGET, **KMS, SSEKMSKeyId="my-key", SSEKMSEncryptionContext=context)
+        found.append(label(s3.get_object(**TARGET)))
     for key_id in ("my-key", "arn:aws:kms:my-key"):
         configure(s3, "bucket", kms_rule(key_id))
         found.append(rule_of(s3, "bucket")["ApplyServerSideEncryptionByDefault"])
@@ -32,6 +35,7 @@ def answers(s3):
     def add_headers(request, **_):
         request.headers[SSE] = "aws:kms"
         request.headers[f"{SSE}-aws-kms-key-id"] = "my-key"
+        request.headers[f"{SSE}-context"] = "e30="
 
     s3.meta.events.register("before-sign.s3", add_headers)
     found += [outcome(s3.list_objects_v2, Bucket="bucket"), outcome(s3.delete_object, **TARGET)]

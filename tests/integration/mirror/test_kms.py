@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.support.cluster.identity import allow
+from tests.support.cluster.kms_label import REPORTED_ARN
 from tests.support.cluster.mirror_commands import (
     differences,
     follow,
@@ -31,7 +32,7 @@ from tests.support.s3.minio import outcome
 from tests.support.s3.minio_volumes import content, put_parts
 
 KMS = {"ServerSideEncryption": "aws:kms"}
-HERE = ("aws:kms", "sos")
+HERE = ("aws:kms", REPORTED_ARN)
 SSE_S3 = ("AES256", None)
 KEY_NAME = ("kms_key", "stricter")
 

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.cluster.identity import allow
+from tests.support.cluster.kms_label import REPORTED_ARN
 from tests.support.cluster.mirror_commands import differences, follow, put, rows
 from tests.support.cluster.mirror_rights import (
     BUCKET,
@@ -170,7 +171,7 @@ def test_mirror_of_0_8_0_gets_sse_s3_and_says_so_until_its_upgrade_brings_the_la
         assert "a setting of a newer release. Upgrade this cluster" in done.output
 
         run_program(sites.target, REPOSITORY)
-        labelled = plain | dict.fromkeys(("small", "large"), ("aws:kms", "sos"))
+        labelled = plain | dict.fromkeys(("small", "large"), ("aws:kms", REPORTED_ARN))
         sites.target.wait(
             lambda: encryption_of(sites.target_s3, BUCKET) == labelled, "the labels arrive"
         )

@@ -59,6 +59,4 @@ resource "aws_s3_object" "named" {
   server_side_encryption = "aws:kms"
   kms_key_id             = var.key_arn
   bucket_key_enabled     = true
-  # The provider takes only an ARN here, and SOS reports the key's name.
-  lifecycle { ignore_changes = [kms_key_id] }
 }

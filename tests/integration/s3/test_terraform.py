@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.identity import aws_client
+from tests.support.cluster.kms_label import REPORTED_ARN
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.operator import error_code, s3_client
 from tests.support.manual import read_blocks
@@ -41,11 +41,9 @@ def tofu(node, tmp_path):
 
 def test_provider_applies_changes_tags_and_destroys(tofu, node, tmp_path):
     s3 = s3_client(node)
-    account = aws_client(node, "sts").get_caller_identity()["Account"]
-    key_arn = f"arn:aws:kms:us-east-1:{account}:key/sos"
 
     def apply(tags):
-        variables = {"tags": tags, "key_arn": key_arn}
+        variables = {"tags": tags, "key_arn": REPORTED_ARN}
         (tmp_path / "terraform.tfvars.json").write_text(json.dumps(variables))
         output = tofu("apply", "-auto-approve")
         assert "Warning" not in output

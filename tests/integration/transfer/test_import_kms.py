@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.cluster.kms_label import REPORTED_ARN
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.operator import s3_client
 from tests.support.s3.imports import import_report, problems
@@ -10,7 +11,7 @@ from tests.support.s3.minio import serve_minio
 from tests.support.s3.minio_volumes import content, make_volume, put_parts
 
 KMS = {"MINIO_KMS_SECRET_KEY": f"main:{'B' * 42}A="}
-HERE = ("aws:kms", "sos")
+HERE = ("aws:kms", REPORTED_ARN)
 BUCKETS = ("from-url", "from-drive", "decrypted")
 
 

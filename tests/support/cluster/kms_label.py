@@ -3,9 +3,13 @@
 KMS = {"ServerSideEncryption": "aws:kms"}
 AES = {"ServerSideEncryption": "AES256"}
 ARN = "arn:aws:kms:eu-west-1:123456789012:key/sos"
-SPELLINGS = [{}, *({"SSEKMSKeyId": key_id} for key_id in ("sos", "arn:aws:kms:sos", ARN))]
-LABELLED = ("aws:kms", "sos", None)
-WITH_BUCKET_KEY = ("aws:kms", "sos", True)
+REPORTED_ARN = "arn:aws:kms:us-east-1:000000000000:key/sos"
+ALIAS = "alias/aws/s3"
+ALIAS_ARN = f"arn:aws:kms:eu-west-1:123456789012:{ALIAS}"
+KEY_IDS = ("sos", "arn:aws:kms:sos", ARN, REPORTED_ARN, ALIAS, ALIAS_ARN)
+SPELLINGS = [{}, *({"SSEKMSKeyId": key_id} for key_id in KEY_IDS)]
+LABELLED = ("aws:kms", REPORTED_ARN, None)
+WITH_BUCKET_KEY = ("aws:kms", REPORTED_ARN, True)
 SSE_S3 = ("AES256", None, None)
 
 

@@ -63,6 +63,13 @@ def parse_kms_deny(
     return KmsDeny(statement, tuple([Pattern(name_in_pattern(arn)) for arn in exempt]))
 
 
+def assumed_keys(statement: Statement) -> list[str]:
+    """Return the keys of the conditions that ``parse_kms_deny`` has counted as true."""
+    operators = _items(json.loads(statement.text).get("Condition"))
+    written = {key for _, keys in operators for key, _ in _items(keys)}
+    return sorted(key for key in written if key.lower() not in statement.condition_keys)
+
+
 def _is_any_key(resource: object) -> bool:
     """Whether a resource may be meant for a KMS key.
 

@@ -18,7 +18,7 @@ from sos.s3.errors import (
 from sos.s3.protocol.body_plan import BodyPlan, has_body, plan_document
 from sos.s3.protocol.conditional import parse_strict_condition
 from sos.s3.protocol.copy_source import RENAME_SOURCE_HEADER, parse_rename_source
-from sos.s3.protocol.encryption import SSE_HEADER, parse_bucket_key, parse_encryption
+from sos.s3.protocol.encryption import KMS_HEADERS, parse_bucket_key, parse_encryption
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import BucketOperation, ObjectOperation, streaming_refused
 from sos.service.encryption.key_requests import EncryptionRequest
@@ -76,7 +76,7 @@ declare(
         method="POST",
         resource=Resource.BUCKET,
         selector="sos-transaction",
-        headers=frozenset({SSE_HEADER}),
+        headers=KMS_HEADERS,
         parse=_parse_transaction,
         actions=(),
         key_level=KeyLevel.WRITE,

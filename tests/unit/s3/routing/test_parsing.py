@@ -152,7 +152,7 @@ def test_plain_chunked_is_superset() -> None:
     ("headers", "status", "code"),
     [
         ({"x-amz-server-side-encryption": "aws:kms:dsse"}, 501, "NotImplemented"),
-        ({"x-amz-server-side-encryption-context": "k"}, 501, "NotImplemented"),
+        ({"x-amz-server-side-encryption-context": "k"}, 400, "InvalidArgument"),
         ({"x-amz-server-side-encryption-customer-key": "k"}, 400, "InvalidArgument"),
         ({"x-amz-website-redirect-location": "page"}, 400, "InvalidRedirectLocation"),
         ({"x-amz-write-offset-bytes": "0"}, 501, "NotImplemented"),
