@@ -88,6 +88,7 @@ class Client:
     prepare: Callable[[], list[str]]
     is_virtual: bool = False  # the scenario supports virtual-hosted style
     compat: str = "aws"  # the nodes' --s3-compat
+    needs_master_key: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -281,17 +282,21 @@ def node_script(script: str) -> Callable[[], list[str]]:
     return lambda: ["env", f"SOS_MODULES={install('javascript')}", "node", str(SCENARIOS / script)]
 
 
-def go() -> list[str]:
-    home = HOME / "go"
-    if shutil.which("go") is None:
-        raise NotInstalled("go is not installed")
-    home.mkdir(parents=True, exist_ok=True)
-    for name in ("go.mod", "go.sum"):
-        shutil.copy(HERE / "requirements" / name, home / name)
-    shutil.copy(SCENARIOS / "go_client.go", home / "main.go")
-    say("building the Go client")
-    _run(["go", "build", "-o", "client", "."], cwd=home)
-    return [str(home / "client")]
+def go_program(source: str) -> Callable[[], list[str]]:
+    def prepare() -> list[str]:
+        home = HOME / "go"
+        if shutil.which("go") is None:
+            raise NotInstalled("go is not installed")
+        home.mkdir(parents=True, exist_ok=True)
+        for name in ("go.mod", "go.sum"):
+            shutil.copy(HERE / "requirements" / name, home / name)
+        shutil.copy(SCENARIOS / source, home / "main.go")
+        say(f"building {source}")
+        program = home / Path(source).stem
+        _run(["go", "build", "-o", str(program), "."], cwd=home)
+        return [str(program)]
+
+    return prepare
 
 
 def go_tool(script: str, tool: str, module: str, package: str) -> Callable[[], list[str]]:
@@ -469,7 +474,17 @@ CLIENTS = (
     Client(
         name="AWS SDK for Go v2",
         what="upload manager, odd names, conditional, presigned, delete many",
-        prepare=go,
+        prepare=go_program("go_client.go"),
+    ),
+    *(
+        Client(
+            name=name,
+            what="SSE-KMS with and without an encryption context: parts, ranges, list, delete",
+            compat=compat,
+            needs_master_key=True,
+            prepare=go_program("thanos_client.go"),
+        )
+        for name, compat in (("Thanos objstore", "aws"), ("Thanos objstore, MinIO mode", "minio"))
     ),
     Client(
         name="AWS SDK for Java v2",
@@ -636,7 +651,8 @@ def run_all(
             authority, certificate, key = make_signed_certificate(Path(directory), DOMAIN)
             style = replace(style, authority=authority)
             flags += ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(key)]
-        master_key = {"SOS_MASTER_KEY": MASTER_KEY} if encrypts else {}
+        has_key = encrypts or any(client.needs_master_key for client in clients)
+        master_key = {"SOS_MASTER_KEY": MASTER_KEY} if has_key else {}
         with (
             Cluster(Path(directory), flags=flags, environment=master_key) as cluster,
             LoadBalancer([node.s3_port for node in cluster.nodes]) as turns,
