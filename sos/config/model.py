@@ -742,6 +742,7 @@ class DeclaredWebhook:
     origin: str
     url: str = field(repr=False)
     token: str | None = field(repr=False)
+    is_mandatory: bool = False  # An AMQP event that reaches no queue is repeated, not skipped.
 
 
 # The tag of a provider that a ``DeclaredIssuer`` has made.

@@ -138,7 +138,7 @@ def list_webhooks(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every webhook, the buckets that use it, and the state of its delivery.
 
     A URL is shown without credentials, and an HTTP URL without its path. The lag is the age of the
-    oldest event that waits. A gap means that events were trimmed before their delivery. Skipped
+    oldest event that waits. A gap means that events were dropped before their delivery. Skipped
     events are those of arn:minio: rules that the receiver rejected.
     """
     listing, document = ask(admin, data, LIST_WEBHOOKS, NoArguments())

@@ -46,7 +46,7 @@ _IN_FEED: Final = "undelivered events wait in the bucket's change feed"
 _AUTHORITY: Final = "SOS always verifies the broker's certificate; name its CA in SSL_CERT_FILE"
 _SINGLY: Final = "SOS sends each event on its own, without compression"
 _PLAIN_EXCHANGE: Final = "SOS creates only plain exchanges; create this exchange yourself"
-_AMQP_CONFIRMATIONS: Final = ("mandatory", "publisher_confirms", "publishing_confirms")
+_AMQP_CONFIRMATIONS: Final = ("publisher_confirms", "publishing_confirms")
 _QUEUE_KEYS: Final = dict.fromkeys(("queue_dir", "queue_limit"), _IN_FEED)
 # Without these keys, the target still works.
 _IGNORED: Final = {
@@ -160,7 +160,7 @@ def _amqp_url(keys: _Keys) -> str:
         options["delivery_mode"] = mode
     for key in _AMQP_CONFIRMATIONS:
         if keys.switch(key) is False:
-            keys.drop(key, "SOS repeats an event until the broker confirms that a queue has it")
+            keys.drop(key, "SOS repeats an event until the broker confirms it")
     return f"{server}?{urlencode(options, quote_via=quote, errors='surrogateescape')}"
 
 
@@ -177,7 +177,7 @@ _QUEUES: Final = {
     "amqp": _Kind(
         (
             *("exchange", "routing_key", "exchange_type", "durable", "delivery_mode"),
-            *_AMQP_CONFIRMATIONS,
+            *("mandatory", *_AMQP_CONFIRMATIONS),
         ),
         _amqp_url,
     ),
@@ -243,7 +243,10 @@ def _read_target(keys: _Keys, variables: Variables) -> DeclaredWebhook | None:
         raise ValueError("the URL must start with http:// or https://")
     webhook = NewWebhook(name=keys.name, url=url, auth_token=token)
     webhook.check()
-    return DeclaredWebhook(name=keys.name, origin=webhook.origin, url=url, token=token)
+    is_mandatory = keys.kind == "amqp" and bool(keys.switch("mandatory"))
+    return DeclaredWebhook(
+        name=keys.name, origin=webhook.origin, url=url, token=token, is_mandatory=is_mandatory
+    )
 
 
 def _queue_url(keys: _Keys) -> str:

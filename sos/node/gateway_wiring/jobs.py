@@ -82,13 +82,17 @@ def open_jobs(
         on_lost=gateway.notices.lost,
     )
     lifecycle = LifecycleScan(gateway.access, gateway.clock)
+    mandatory: set[str] = set()
+    if wanted := gateway.config.provisioning:
+        mandatory = {webhook.name for webhook in wanted.webhooks if webhook.is_mandatory}
+        mandatory.update(wanted.kept_webhooks)  # Their invalid variables may include MANDATORY.
     delivery = WebhookDelivery(
         gateway.access,
         clock=gateway.clock,
         master_keys=gateway.master_keys,
         metrics=metrics,
         render_event=webhook_body,
-        skips_unroutable=lambda _: False,
+        skips_unroutable=lambda name: gateway.config.s3.compat == "minio" and name not in mandatory,
     )
 
     handlers = JobHandlers()

@@ -13,7 +13,7 @@ from tests.support.brokers.rabbitmq import RabbitMq
 from tests.support.cluster.nodes import REPOSITORY, free_ports
 from tests.support.cluster.objects import until
 from tests.support.cluster.releases import RELEASE_0_8_0, checkout
-from tests.support.s3.conversion import Server, fill_small, stopped_volume
+from tests.support.s3.conversion import Server, fill_small, sos, stopped_volume
 from tests.support.s3.minio import MC, run_script, serve_minio
 from tests.support.s3.minio_events import comparable
 
@@ -210,6 +210,44 @@ def test_dead_broker_stops_no_start_and_gets_its_events_later(tmp_path):
         until(lambda: nats.messages("late"), "the event", DEADLINE_S)
         assert "The webhook _.nats is neither created nor changed" in server.log
         assert "removed the webhook _.amqp" in server.log
+
+
+def test_amqp_event_without_a_queue_is_skipped_unless_it_is_mandatory(brokers, tmp_path):
+    url = f"amqp://{USER}:{PASSWORD}@{brokers.amqp.address}"
+    variables = {}
+    for name, keys in (("lenient", {}), ("strict", {"mandatory": "on"})):
+        brokers.amqp.create_exchange(name, kind="headers")
+        uploads = {"minio-event": "s3:ObjectCreated:Put"}
+        brokers.amqp.create_queue(name, exchange=name, arguments=uploads)
+        variables |= as_variables({"amqp": {"url": url, "exchange": name, **keys}}, f"_{name}")
+    server = Server(tmp_path, [tmp_path / "data"])
+
+    def keys_in(name):
+        return [json.loads(message.body)["Key"] for message in brokers.amqp.messages(name)]
+
+    def rows():
+        admin = ("--admin", f"127.0.0.1:{server.admin_port}", "--data", tmp_path / "data")
+        listing = json.loads(sos("webhook", "list", "--json", *admin).stdout)
+        return [(row["skipped"], "no queue" in (row["last_error"] or "")) for row in listing]
+
+    with server.serving(**variables) as s3:
+        s3.create_bucket(Bucket="photos")
+        arns = ("arn:minio:sqs::lenient:amqp", "arn:minio:sqs::strict:amqp")
+        mc(
+            server.store,
+            tmp_path,
+            "arns=$(mc admin info --json store | grep -o 'arn:minio:[^\"]*')",
+            f"test \"$(echo $arns)\" = '{' '.join(arns)}'",
+            "for arn in $arns; do mc event add store/photos $arn --event put,delete; done",
+        )
+        assert all(arn in server.log for arn in arns)
+        s3.put_object(Bucket="photos", Key="first")
+        s3.delete_object(Bucket="photos", Key="first")
+        s3.put_object(Bucket="photos", Key="second")
+
+        until(lambda: "photos/second" in keys_in("lenient"), "the later upload", DEADLINE_S)
+        until(lambda: rows() == [(1, False), (0, True)], "a skip and a failure", DEADLINE_S)
+        assert keys_in("strict") == ["photos/first"]
 
 
 def test_queue_variable_keeps_the_way_back_to_an_older_release(tmp_path):

@@ -41,14 +41,14 @@ class RabbitMq(Broker):
             return False
         return True
 
-    def create_queue(self, name, *, exchange=None, routing_key=""):
+    def create_queue(self, name, *, exchange=None, routing_key="", arguments=None):
         """Create a durable queue, and bind it to ``exchange``, which must exist."""
 
         async def create():
             async with self._channel() as channel:
                 queue = await channel.declare_queue(name, durable=True)
                 if exchange is not None:
-                    await queue.bind(exchange, routing_key)
+                    await queue.bind(exchange, routing_key, arguments=arguments)
 
         run(create())
 

@@ -84,7 +84,7 @@ def test_targets_of_each_kind_may_share_an_id(configure):
         ("AMQP", {"AUTO_DELETED": "on"}, "AUTO_DELETED_App is ignored"),
         ("AMQP", {"DURABLE": "on"}, "it needs MINIO_NOTIFY_AMQP_EXCHANGE_TYPE_App"),
         ("AMQP", {"DELIVERY_MODE": "1"}, "a restart of the broker loses"),
-        ("AMQP", {"MANDATORY": "off"}, "MANDATORY_App is ignored: SOS repeats"),
+        ("AMQP", {"PUBLISHER_CONFIRMS": "off"}, "CONFIRMS_App is ignored: SOS repeats"),
     ],
 )
 def test_target_works_with_one_warning(configure, kind, keys, warning):
