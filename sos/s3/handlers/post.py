@@ -44,7 +44,7 @@ from sos.s3.protocol.encryption import (
     parse_bucket_key,
     parse_encryption,
 )
-from sos.s3.protocol.form import FormParser, parse_boundary
+from sos.s3.protocol.form import FIELD_BYTES_MAX, FormParser, parse_boundary
 from sos.s3.protocol.metadata import (
     META_PREFIX,
     REDIRECT_HEADER,
@@ -167,6 +167,10 @@ class PostHandlers:
         rejection = await self._objects.check_write(session, request.target, request.condition)
         if rejection is not None:
             raise s3_error_for(rejection, subject)
+        # The request's length includes the fields around the file.
+        file_bytes = int(head.headers.get("content-length", 0)) - 2 * FIELD_BYTES_MAX
+        if file_bytes <= body.size_max:  # Otherwise the answer is EntityTooLarge.
+            self._objects.check_room(bucket, file_bytes)
 
         async def store() -> Response:
             result = await self._objects.put(session, request, body)
@@ -319,7 +323,7 @@ class _FormFile:
         self._raw = raw
         self._first = first
         self._running = BodyDigests(plan)
-        self._size_min, self._size_max = length or (0, OBJECT_BYTES_MAX)
+        self._size_min, self.size_max = length or (0, OBJECT_BYTES_MAX)
         self._digests: UploadDigests | None = None
 
     async def __aiter__(self) -> AsyncGenerator[bytes]:
@@ -333,8 +337,8 @@ class _FormFile:
         while True:
             for piece in pieces:
                 size += len(piece)
-                if size > min(self._size_max, OBJECT_BYTES_MAX):
-                    raise EntityTooLarge(str(size), str(self._size_max))
+                if size > min(self.size_max, OBJECT_BYTES_MAX):
+                    raise EntityTooLarge(str(size), str(self.size_max))
                 self._running.update(piece)
                 yield piece
             data = await read_piece(self._raw)

@@ -191,6 +191,12 @@ class BodyStore:
         if state.is_disk_low and (for_blob or not state.takes_rows):
             raise StorageFull("the disk is nearly full")
 
+    def check_room(self, bucket: str, size_bytes: int) -> None:
+        """Check that a body of at least this size can fit. Raises: BodyDoesNotFit."""
+        if size_bytes > INLINE_BYTES_MAX:
+            scheme = None if self._encoder is None else self._encoder.scheme_for(bucket)
+            self.space.check(NewBlob(self._new_blob_id(), size_bytes, scheme))
+
     async def stage(self, upload: UploadBody, bucket: str) -> StagedInline | StagedBlob:
         """Read and verify the whole upload, and write it as a blob unless it is small.
 

@@ -121,6 +121,10 @@ class ObjectService:
             session, ObjectRef(access_key=access_key, bucket=bucket, key=""), ALWAYS
         )
 
+    def check_room(self, bucket: str, size_bytes: int) -> None:
+        """See ``BodyStore.check_room``. ``put`` does this for a body of known size."""
+        self._bodies.check_room(bucket, size_bytes)
+
     async def put(self, session: CatalogSession, request: PutRequest, upload: UploadBody) -> Result:
         """Store ``upload`` under the key, and return the result of apply.
 

@@ -2,6 +2,8 @@
 
 import shutil
 import socket
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 from botocore.auth import S3SigV4Auth
@@ -84,6 +86,17 @@ def test_oversized_body_is_refused_unsent_and_the_store_stays_healthy(node):
     for _ in range(3):
         assert run(node, "doctor").exit_code == 0
         assert health(node) == "healthy"
+
+
+def test_oversized_form_is_refused_after_its_fields(node):
+    fields = s3_client(node).generate_presigned_post(BUCKET, "key")["fields"]
+    part = '--b\r\nContent-Disposition: form-data; name="{}"\r\n\r\n{}\r\n'
+    start = "".join(part.format(*field) for field in [*fields.items(), ("file", "x" * 100)])
+    headers = {"Content-Type": "multipart/form-data; boundary=b", "Content-Length": str(4 * GIB)}
+
+    with closing(HTTPConnection(node.host, node.s3_port, timeout=15)) as connection:
+        connection.request("POST", f"/{BUCKET}", start.encode(), headers)
+        assert b"does not fit" in connection.getresponse().read()
 
 
 def test_store_that_uploads_have_filled_is_degraded_until_space_is_freed(node):
