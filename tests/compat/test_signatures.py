@@ -405,6 +405,12 @@ def test_metadata_in_a_url_keeps_its_outer_unicode_spaces(store):
     assert stored_text(store, "x-amz-meta-title") == "a\xa0"
 
 
+def test_minio_mode_returns_metadata_with_outer_unicode_spaces_as_plain_text(minio):
+    signer = S3SigV4Auth(Credentials(ACCESS_KEY, SECRET_KEY), "s3", "us-east-1")
+    assert put_signed_by(signer, minio, {"x-amz-meta-title": "a\u3000"}).status == 200
+    assert minio.raw.request("HEAD", minio.path).header("x-amz-meta-title") == "a\u3000"
+
+
 def test_v2_signs_metadata_without_its_outer_unicode_spaces(store):
     credentials = Credentials(ACCESS_KEY, SECRET_KEY)
     for signer in (HmacV1Auth(credentials), HmacV1QueryAuth(credentials)):

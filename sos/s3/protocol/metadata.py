@@ -169,7 +169,7 @@ def decoded_value(stored: str) -> str:
         text = b"".join(map(b64decode, _OWN_WORD.findall(stored))).decode()
     except ValueError:
         return stored
-    fits_header = not _STAYS_ENCODED.search(text) and text == text.strip()
+    fits_header = not _STAYS_ENCODED.search(text) and text == text.strip(" ")
     return text if fits_header and not text.isascii() and encode_words(text) == stored else stored
 
 
