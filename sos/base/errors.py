@@ -113,6 +113,10 @@ class ExcessiveClockSkew(Unavailable):
     """This node's clock differs from those of its peers, and the operation depends on the time."""
 
 
+class ClockFarAhead(Unavailable):
+    """The clock is far ahead of the trusted time, and the write would start a retention."""
+
+
 class FeatureNotEnabled(Unavailable):
     """A member runs a release that does not support this operation. Nothing was proposed."""
 

@@ -129,6 +129,7 @@ class NodeState:
     is_provisioned: bool = False  # The core has applied ``Config.provisioning``.
     stalled: tuple[NodeId, ...] = ()  # The members that are connected, but whose disks hang.
     trusted_offset_ms: int | None = None  # The trusted time minus the monotonic clock.
+    retention_start_ms_max: int | None = None  # A write with a later date may start no retention.
 
 
 class Message(wire.Fixed, frozen=True):

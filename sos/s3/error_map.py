@@ -10,6 +10,7 @@ from typing import Final, assert_never
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import (
     BodyDoesNotFit,
+    ClockFarAhead,
     ExcessiveClockSkew,
     FeatureNotEnabled,
     MembersChanged,
@@ -129,6 +130,12 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
                 f"The body does not fit into the store: {error}",
                 "Free space, or try again, because erasure coding may be freeing space",
             )
+        case ClockFarAhead():
+            return (
+                "The clock is over 90 days ahead of the store's trusted time, so a retention that"
+                " starts now could last far too long",
+                "Please set the clock, or if it is right, run sos cluster accept-clock",
+            )
         case StorageFull():
             return (
                 "The disk of this node, or the disks of too many others, are missing, failed or"
@@ -237,8 +244,10 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return TimeOutsideHistory()
         case Rejection.CLOCK_WAS_WRONG:
             return TimeOutsideHistory(
-                message="The state of the bucket at that time is unknown, because the clock of "
-                "the store was wrong around then. Choose an earlier or a later time."
+                message="The state of the bucket at that time is unknown, because the clock "
+                "jumped against the store's trusted time around then. Choose an earlier or a later "
+                "time. If the jump was downtime, sos cluster accept-clock says whether you can "
+                "confirm that."
             )
         case Rejection.SNAPSHOTS_TOO_MANY:
             return TooManySnapshots()
@@ -287,6 +296,19 @@ def s3_error_for(rejection: Rejection, subject: Subject) -> S3Error:
             return AccessDenied()
         case Rejection.OBJECT_LOCKED:
             return AccessDenied(message="Access Denied because object protected by object lock.")
+        case Rejection.LOCKED_BY_TRUSTED_TIME:
+            return AccessDenied(
+                message="Access Denied because object protected by object lock. The clock has "
+                "jumped, so by the store's trusted time the retention ends later than its date. "
+                "sos cluster accept-clock shows the jumps."
+            )
+        case Rejection.RETENTION_BEFORE_TRUSTED_TIME:
+            return InvalidArgument(
+                "x-amz-object-lock-retain-until-date",
+                "",
+                message="The retain until date must be in the future! The clock is behind the "
+                "store's trusted time, which has passed that date. sos doctor names the remedy.",
+            )
         case Rejection.BUCKET_WITHOUT_LOCK:
             return InvalidRequest(message="Bucket is missing Object Lock Configuration")
         case Rejection.BUCKET_STATE:

@@ -58,6 +58,9 @@ class Rejection(Enum):
     NO_SUCH_SOURCE_VERSION = 31
     BUCKET_NEVER_VERSIONED = 32  # The bucket has only "null" versions.
     DELETE_NEEDS_TIME = 33  # A delete marker or an event is needed, but the command has no time.
+    # Apply never returns these two. A gateway reports them if only the trusted time is the cause.
+    LOCKED_BY_TRUSTED_TIME = 38
+    RETENTION_BEFORE_TRUSTED_TIME = 39
     NO_SUCH_UPLOAD = 40
     # The key of a conditional CompleteUpload was written or deleted after CreateUpload.
     KEY_CHANGED_DURING_UPLOAD = 41

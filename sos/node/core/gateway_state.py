@@ -65,6 +65,7 @@ class GatewayState:
             is_disk_full=member.storage.disk.is_full,
             is_clock_off=member.consensus.cluster_clock.is_own_clock_off,
             trusted_offset_ms=member.consensus.trusted_clock.offset_ms,
+            retention_start_ms_max=member.consensus.trusted_clock.retention_start_ms_max,
             other_domains=self._other_domains(),
             reported_level=member.peers.lowest_reported_level(members.nodes),
             is_adopting_level=member.consensus.feature_gate.is_adopting(),

@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
+from sos.catalog.schema.trusted_time import TOLERANCE_MS
 from sos.s3.auth import sigv2
 from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.callers import Callers
@@ -94,7 +95,7 @@ class Authenticator:
         caller = await self._catalog.read(self._lookup(claim))
         if not caller.secret_key:
             raise InvalidAccessKeyId(claim.access_key)
-        caller.check_expiry(self._expiry_clock.wall_ms())
+        self._check_expiry(caller)
         verify_form(claim, caller.secret_key, self._keys)
         return caller
 
@@ -163,5 +164,13 @@ class Authenticator:
                 claim, caller.secret_key, head, self._keys, minio_compat=self._settings.minio_compat
             )
         if caller.expires_ms:
-            caller.check_expiry(self._expiry_clock.wall_ms())
+            self._check_expiry(caller)
         return verified
+
+    def _check_expiry(self, caller: Caller) -> None:
+        try:
+            caller.check_expiry(self._expiry_clock.wall_ms())
+        except S3Error as error:
+            if self._clock.wall_ms() + TOLERANCE_MS < caller.expires_ms:
+                error.message += " The clock is behind the store's trusted time, which decides."
+            raise

@@ -12,10 +12,17 @@ from __future__ import annotations
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
 
-from sos.base.errors import ExcessiveClockSkew, FeatureNotEnabled, NotAllowed, QueueFull
+from sos.base.errors import (
+    ClockFarAhead,
+    ExcessiveClockSkew,
+    FeatureNotEnabled,
+    NotAllowed,
+    QueueFull,
+)
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL, LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
 from sos.base.limits import COMMIT_S_MAX
@@ -38,13 +45,14 @@ from sos.catalog.schema.model import STANDARD_CLASS, Stored
 from sos.catalog.schema.results import Rejection, Transacted
 from sos.catalog.schema.transaction import Transact
 from sos.catalog.store.views import View
+from sos.service.catalog_access import retention_times
 from sos.service.catalog_access.unless_etag import CONDITION_REJECTIONS, UnlessETag
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
     from sos.catalog.schema.commands import Command
-    from sos.catalog.schema.model import ObjectRecord
+    from sos.catalog.schema.model import BucketRecord, ObjectRecord
     from sos.catalog.schema.results import Result
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.catalog_access.invocations import Attempt
@@ -265,6 +273,9 @@ class CatalogSession:
         hit("ack.before_send")
         # Only these results carry their log index.
         self.last_write = write = result if isinstance(result, (Stored, Transacted)) else None
+        if write is None and authorization is not None and retention_times.has_lock_refusal(result):
+            explain = partial(retention_times.explained, authorization.fence(command), result)
+            result = await self.read_unauthorized(explain)
         self.served_index = write.commit_index if write else 0
         return result
 
@@ -345,8 +356,16 @@ class CatalogSession:
         """
         catalog = self._catalog
         factory = self._factory
-        if catalog.link.state.is_clock_off:
-            await self._reject_if_time_matters(authorization)
+        state = catalog.link.state
+        if state.is_clock_off and await self._holds(authorization, _depends_on_time):
+            raise ExcessiveClockSkew("the clock of this node differs from that of others")
+        latest_ms = state.retention_start_ms_max
+        if (
+            latest_ms is not None
+            and retention_times.retention_start_ms(command) > latest_ms
+            and await self._holds(authorization, partial(retention_times.starts_retention, command))
+        ):
+            raise ClockFarAhead("the clock is over 90 days ahead of the trusted time")
         if not authorization.is_authorized and (
             authorization.needs_precheck or authorization.bucket in factory.fenced_buckets
         ):
@@ -400,24 +419,24 @@ class CatalogSession:
         self.raised_level = rise or self.raised_level
         return result
 
-    async def _reject_if_time_matters(self, authorization: Authorization) -> None:
-        """Reject a write from a skewed clock if the bucket depends on the times of writes.
+    async def _holds(
+        self, authorization: Authorization, test: Callable[[View, BucketRecord], bool]
+    ) -> bool:
+        """Apply ``test`` to the request's bucket, if it exists. Raises: Unavailable, NotAllowed."""
 
-        A wrong timestamp would expire a version or its retention early, or spoil a history window.
-        Raises: ExcessiveClockSkew, Unavailable, NotAllowed.
-        """
-
-        def depends_on_time(view: View) -> bool:
+        def query(view: View) -> bool:
             bucket = view.bucket(authorization.bucket)
-            return bucket is not None and bool(
-                has_lock(bucket) or bucket.window or lifecycle(view, bucket)
-            )
+            return bucket is not None and test(view, bucket)
 
         # If the handler retries by itself, do not authorize again. That would put a new fencing
         # token on decisions that the handler made under the old access settings.
         checked = None if authorization.handler_retries else authorization
-        if await self._catalog.read(self._authorized(checked, depends_on_time)):
-            raise ExcessiveClockSkew("the clock of this node differs from that of others")
+        return await self._catalog.read(self._authorized(checked, query))
+
+
+def _depends_on_time(view: View, bucket: BucketRecord) -> bool:
+    """Return whether a wrong date would expire a version or a retention early, or spoil history."""
+    return bool(has_lock(bucket) or bucket.window or lifecycle(view, bucket))
 
 
 def conflict_attempts(slowdown: Slowdown) -> Iterator[None]:

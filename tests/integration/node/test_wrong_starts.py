@@ -31,6 +31,14 @@ RETENTION = (
 )
 
 
+def retention(from_now_s):
+    until = datetime.fromtimestamp(time.time() + from_now_s, UTC)
+    return (
+        "<Retention><Mode>COMPLIANCE</Mode>"
+        f"<RetainUntilDate>{until:%Y-%m-%dT%H:%M:%SZ}</RetainUntilDate></Retention>"
+    ).encode()
+
+
 @pytest.fixture
 def drive_count():
     return 1
@@ -56,7 +64,18 @@ def test_start_in_a_later_year_deletes_nothing(server):
         version = server.put("/locked/key").header("x-amz-version-id")
 
     with server.started(10 * YEAR_S):
-        assert server.request("DELETE", "/locked/key", versionId=version).status == 403
+        for refused in (
+            server.request("PUT", "/locked/new"),
+            server.request("POST", "/locked/new", uploads=""),
+            server.request("PUT", "/locked/key", retention(11 * YEAR_S), retention=""),
+        ):
+            assert refused.status == 503
+            assert b"trusted time" in refused.body
+        refused = server.request("DELETE", "/locked/key", versionId=version)
+        assert refused.status == 403
+        assert b"trusted time" in refused.body
+        entry = f"<Delete><Object><Key>key</Key><VersionId>{version}</VersionId></Object></Delete>"
+        assert b"trusted time" in server.request("POST", "/locked", entry.encode(), delete="").body
         assert "ahead of" in server.wait_for_finding("at risk")
         assert "locked" in server.sos("bucket", "delete", "locked", "--force", "--yes").stderr
         server.wait_for_lifecycle()
@@ -68,6 +87,10 @@ def test_start_in_a_later_year_deletes_nothing(server):
         server.wait_for_lifecycle()
         assert server.exists("/expiring/keep-old")
         assert server.exists("/locked/key")
+        refused = server.request("DELETE", "/locked/key", versionId=version)
+        assert refused.status == 403
+        assert b"trusted time" not in refused.body
+        server.put("/locked/new")
 
 
 @pytest.mark.parametrize("is_set_while_running", [False, True])
@@ -82,6 +105,9 @@ def test_object_of_a_start_in_an_earlier_year_stays(server, is_set_while_running
         server.put("/expiring/keep-new")
         version = server.put("/locked/key").header("x-amz-version-id")
         assert "behind" in server.wait_for_finding("at risk")
+        refused = server.request("PUT", "/locked/key", retention(-DAY_S), retention="")
+        assert refused.status == 400
+        assert b"trusted time" in refused.body
         if is_set_while_running:
             server.set_clock(0)
             check_after_correction()
@@ -102,6 +128,47 @@ def test_operator_ends_the_wait_after_downtime(server):
         until(lambda: not server.exists("/expiring/keep-old"), "the old object expires", 30)
         assert server.clock_findings() == []
         assert "nothing changed" in server.succeeds("cluster", "accept-clock", "--yes")
+
+
+def test_operator_confirms_a_pause(server):
+    def accept(*flags):
+        return server.sos("cluster", "accept-clock", *flags)
+
+    with server.started():
+        server.succeeds("bucket", "history", "expiring", "--keep", "10d")
+        server.put("/expiring/other")
+        version = server.put("/locked/key").header("x-amz-version-id")
+        server.put("/locked/held")
+        server.put("/locked/held", retention(YEAR_S), retention="")
+        server.set_clock(40 * DAY_S)
+        until(lambda: server.exists("/locked/key"), "the gateway sees the new time", 30)
+        server.wait_for_finding("note")
+
+        accepted = accept("--yes").stdout
+        server.wait_for_lifecycle()
+        refused = server.request("DELETE", "/locked/key", versionId=version)
+        assert refused.status == 403
+        assert b"trusted time" in refused.body
+        assert server.exists("/expiring/keep-old")
+        [jump] = json.loads(accept("--dry-run", "--json").stdout)["jumps"]
+        assert (jump["due"]["locks"], jump["due"]["versions"]) == (1, 1)
+        assert jump["due"]["history_states"] > 0
+        assert jump["id"] in accepted
+        assert "40 days" in server.wait_for_finding("note")
+        assert "40 days" in server.succeeds("status")
+        assert accept("--yes", "--confirm-downtime", "1+1").returncode == 1
+        assert jump["id"] in server.answering("y\nn\n", "cluster", "accept-clock").stdout
+        assert server.request("DELETE", "/locked/key", versionId=version).status == 403
+
+        assert accept("--yes", "--confirm-downtime", jump["id"]).returncode == 0
+
+        assert server.request("DELETE", "/locked/key", versionId=version).status == 204
+        until(lambda: not server.exists("/expiring/keep-old"), "the old object expires", 30)
+
+        server.set_clock(41 * DAY_S)
+        server.wait_for_finding("note")
+        assert "confirmed" in server.answering("y\ny\n", "cluster", "accept-clock").stdout
+        assert server.clock_findings() == []
 
 
 def test_history_and_schedule_survive_a_fast_start(server):
@@ -163,7 +230,7 @@ def test_expired_key_stays_expired_under_a_slow_clock(server):
 
     with server.started(-YEAR_S):
         assert "expired" in server.succeeds("key", "list")
-        assert status() != 200
+        assert b"trusted time" in server.request("GET", "/expiring", credentials=credentials).body
         key = json.loads(server.succeeds("key", "create", "--expires", "1h", "--json"))
         credentials = Credentials(access_key=key["access_key"], secret_key=key["secret_key"])
         assert status() == 200

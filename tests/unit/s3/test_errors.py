@@ -229,6 +229,8 @@ REJECTED: dict[Rejection, str] = {
     Rejection.BUCKET_STATE: "InvalidBucketState",
     Rejection.RETENTION_IN_THE_PAST: "InvalidArgument",
     Rejection.NOTHING_TO_BYPASS: "InvalidArgument",
+    Rejection.LOCKED_BY_TRUSTED_TIME: "AccessDenied",
+    Rejection.RETENTION_BEFORE_TRUSTED_TIME: "InvalidArgument",
     Rejection.BUCKET_ALREADY_EXISTS: "BucketAlreadyExists",
     Rejection.ACCOUNT_EXISTS: "InternalError",
     Rejection.TASK_CANCELLED: "TaskCancelled",
