@@ -123,7 +123,13 @@ def check_store(server, volume):
         ]
         for bucket, versions in volume.written.served.items()
     }
-    assert_serves(server.store.client(), replace(volume.written, served=readable))
+    newest = {
+        (bucket, old.key): old.version_id
+        for bucket, versions in volume.written.served.items()
+        for old in reversed(versions)
+    }
+    withheld = {name for name, version in newest.items() if (*name, version) in volume.unreadable}
+    assert_serves(server.store.client(), replace(volume.written, served=readable), withheld)
     assert volume.observe(server.store) == volume.observed
 
 

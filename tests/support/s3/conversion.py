@@ -186,8 +186,11 @@ def keys(s3):
     return [version.key for version in record(s3)["photos"]]
 
 
-def assert_serves(s3, written):
-    """Compare with what MinIO served, under the version ids of the conversion's map."""
+def assert_serves(s3, written, withheld=frozenset()):
+    """Compare with what MinIO served, under the version ids of the conversion's map.
+
+    ``withheld`` has the bucket and key of each object whose newest version is lost.
+    """
     lines = (written.drives[0] / ".sos/.conversion/version-ids.jsonl").read_text().splitlines()
     ids = {
         (row["bucket"], row["key"], row["source_version_id"]): row["version_id"]
@@ -205,8 +208,10 @@ def assert_serves(s3, written):
                 modified_ms=old.modified_ms // 1000 * 1000,  # SOS lists whole seconds.
                 checksums=old.checksums or new.checksums,  # SOS adds one where there is none.
             )
-        assert not found
-        latest = {old.key: old for old in reversed(versions)}
+        hidden = {key for name, key in withheld if name == bucket}
+        extra = sorted((new.key, new.is_marker) for new in found.values())
+        assert extra == [(key, True) for key in sorted(hidden)]
+        latest = {old.key: old for old in reversed(versions) if old.key not in hidden}
         listed = s3.list_objects_v2(Bucket=bucket).get("Contents", [])
         current = {row["Key"]: row["ETag"].strip('"') for row in listed}
         assert current == {key: old.etag for key, old in latest.items() if not old.is_marker}
