@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from sos.base.features import LEVEL_TEAMS, LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TEAMS, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.history import schedules, task_steps, tasks
 from sos.catalog.rules.history.reads import find_snapshot, histories, snapshots_of
 from sos.catalog.rules.task_state import running_tasks
@@ -299,6 +299,18 @@ def test_rollback_of_a_released_log_restores_no_lock(catalog):
     lose_locked_version(catalog, LOCK)
     assert finish(catalog, ROLLBACK).effects == ()
     assert record_of(catalog, "k").lock is None
+
+
+@pytest.mark.parametrize(
+    ("before", "effects"), [("public-read", {TaskEffect.ACL_DROPPED: 1}), ("", {})]
+)
+def test_an_object_that_was_made_private_is_not_more_open(catalog, before, effects):
+    catalog.do(RaiseLevel(level=LEVEL_SAFE_DEFAULTS))
+    catalog.do(replace(put("k"), acl=before))
+    snapshot(catalog, "good")
+    catalog.do(replace(put("k"), acl="private"))
+
+    assert dict(finish(catalog, PROTECTING).effects) == effects
 
 
 def test_tasks_count_the_protection_that_differs_from_the_snapshot(catalog):

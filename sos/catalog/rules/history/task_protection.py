@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.catalog.rules.encryption_default import has_cluster_default, sharing_refusal
 from sos.catalog.rules.history.reads import Difference, is_same_object
 from sos.catalog.rules.trusted_time import enforced_lock, expiry_time_ms
@@ -19,6 +20,7 @@ from sos.catalog.schema.buckets.object_lock import is_retained, may_retain
 from sos.catalog.schema.model import BucketRecord, ObjectLock, ObjectRecord
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskEffect, TaskKind
+from sos.shared.canned_acls import OWNER_ONLY_ACLS
 
 
 def needs_write(
@@ -99,6 +101,12 @@ def count_effects(
     return replace(task, effects=tuple(counts.items()))
 
 
+def _grants(view: CatalogView, record: ObjectRecord) -> tuple[str, str]:
+    """Return the ACL and the owner. Both are empty if only the bucket's owner has access."""
+    is_private = not record.owner and record.acl in OWNER_ONLY_ACLS
+    return "" if is_private and view.level() >= LEVEL_SAFE_DEFAULTS else record.acl, record.owner
+
+
 def _effects(
     view: CatalogView, task: BucketTask, target: BucketRecord, difference: Difference
 ) -> Iterator[TaskEffect]:
@@ -110,15 +118,15 @@ def _effects(
     is_hidden = task.kind is TaskKind.ROLLBACK and not has_lock(target)
     lock = None if is_hidden else _active_lock(view, task, new)
     if old is not None and not needs_write(view, task, target, difference):
-        if (old.acl, old.owner) != (new.acl, new.owner):
-            yield TaskEffect.ACL_NOT_REVERTED if old.acl or old.owner else TaskEffect.ACL_DROPPED
+        if (grants := _grants(view, old)) != _grants(view, new):
+            yield TaskEffect.ACL_NOT_REVERTED if any(grants) else TaskEffect.ACL_DROPPED
         if lock is not None and not _is_locked_by(view, task, old, lock):
             yield TaskEffect.LOCK_NOT_REVERTED
         present = _active_lock(view, task, old) if has_lock(target) else None
         if present is not None and not _is_locked_by(view, task, new, present):
             yield TaskEffect.LOCK_ADDED
         return
-    if new.acl or new.owner:
+    if any(_grants(view, new)):
         yield TaskEffect.ACL_DROPPED
     restored = restored_lock(view, task, target, difference)
     if lock is not None and restored is None:
