@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.undo import change_id
-from sos.catalog.schema.model import account_number
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.model import Stored, account_number
+from sos.catalog.schema.results import Rejection, Transacted
 from sos.s3.documents.transaction import CHANGE_HEADER
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied
@@ -109,13 +109,10 @@ def invocation_if(exchange: Exchange, *, is_conditional: bool) -> Invocation | N
     return parse_invocation(exchange.head.headers) if is_conditional else None
 
 
-def change_headers(exchange: Exchange, commit_index: int) -> list[tuple[str, str]]:
+def change_headers(exchange: Exchange, result: Stored | Transacted) -> list[tuple[str, str]]:
     """Return the id of a write's change, if the client asks for it and every member can undo."""
     session = exchange.session
     if CHANGE_HEADER not in exchange.head.headers or not session.supports(LEVEL_TRUSTED_TIME):
-        return []
-    result = session.last_write
-    if result is None or result.commit_index != commit_index:
         return []
     epoch = session.peek(lambda view: view.member_list().epoch)
     return [(CHANGE_HEADER, str(change_id(result, epoch)))]

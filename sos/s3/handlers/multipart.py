@@ -252,7 +252,7 @@ class MultipartHandlers:
         headers = expiration_headers(result.expiry)
         headers += self._cluster.encryption_headers(result, operation.encryption)
         headers += self._cluster.written_version_headers(result.version)
-        headers += change_headers(exchange, result.commit_index)
+        headers += change_headers(exchange, result)
         return xml_response(document, headers)
 
     async def _wants_checksum(

@@ -125,7 +125,7 @@ class ObjectWriteHandlers:
             raise rejected(result, exchange, operation.bucket, operation.key)
         headers = [("ETag", f'"{result.etag}"'), *checksum_headers(result.checksum)]
         headers += self._cluster.written_version_headers(result.version)
-        headers += change_headers(exchange, result.commit_index)
+        headers += change_headers(exchange, result)
         if result.encryption_mode is not None:
             headers += self._cluster.encryption_headers(result, operation.encryption)
         if result.expiry is not None:
@@ -189,7 +189,7 @@ class ObjectWriteHandlers:
         headers = expiration_headers(result.expiry)
         headers += self._cluster.written_version_headers(result.version)
         headers += self._cluster.encryption_headers(result, encryption)
-        headers += change_headers(exchange, result.commit_index)
+        headers += change_headers(exchange, result)
         if result.source_version is not None:
             name = "x-amz-copy-source-version-id"
             headers.append((name, self._cluster.version_id(result.source_version)))

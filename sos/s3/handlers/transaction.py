@@ -104,7 +104,7 @@ class TransactionHandlers:
         exchange.audit.note_result(version_id=version_id)
         etags = list(_etags(request.steps, result))
         body = render_results(request.steps, etags, version_id, result.dropped_acls)
-        return Response(headers=[*_JSON, *change_headers(exchange, result.commit_index)], body=body)
+        return Response(headers=[*_JSON, *change_headers(exchange, result)], body=body)
 
     @handles(RenameObject)
     async def rename_object(self, exchange: Exchange, operation: RenameObject) -> Response:
@@ -132,7 +132,7 @@ class TransactionHandlers:
             raise _refusal(exchange, operation, request, result)
         exchange.audit.settle_remaining_keys(DONE)
         headers = [("ETag", f'"{result.copied_etags[0]}"')]
-        headers += change_headers(exchange, result.commit_index)
+        headers += change_headers(exchange, result)
         return Response(headers=headers + self._cluster.written_version_headers(result.version))
 
     async def _parse(self, document: bytes) -> TransactionRequest:

@@ -166,7 +166,6 @@ class CatalogSession:
         "_authorization",
         "_catalog",
         "_factory",
-        "last_write",
         "lookups",
         "raised_level",
         "served_index",
@@ -178,7 +177,6 @@ class CatalogSession:
         self._authorization = authorization
         self.lookups = factory.catalog.lookups
         self.served_index = 0
-        self.last_write: Stored | Transacted | None = None
         self.raised_level = ""
 
     @property
@@ -272,7 +270,7 @@ class CatalogSession:
             return await self.propose(again, attempt)
         hit("ack.before_send")
         # Only these results carry their log index.
-        self.last_write = write = result if isinstance(result, (Stored, Transacted)) else None
+        write = result if isinstance(result, (Stored, Transacted)) else None
         if write is None and authorization is not None and retention_times.has_lock_refusal(result):
             explain = partial(retention_times.explained, authorization.fence(command), result)
             result = await self.read_unauthorized(explain)
