@@ -23,7 +23,7 @@ from sos.base.errors import Corruption, NewerFormat, Unavailable, is_shortage
 from sos.blob.disks.record import RECORD_NAME, read_marker, read_record
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import BEGUN, FAN_OUT, QUARANTINE, TEMPORARY, blob_id_of_name, blob_path
-from sos.blob.store.reader import OpenedFile, Unreadable
+from sos.blob.store.reader import Unreadable, open_replica
 from sos.blob.store.verify import Checked, Expected, ReplicaState, check_replica
 from sos.catalog.integrity.audit import audit
 from sos.catalog.integrity.free_pages import check_pages
@@ -43,6 +43,7 @@ from sos.cluster.bootstrap.identity import read_identity
 from sos.cluster.schedulers.snapshot_install import is_as_installed
 from sos.host.cpu.scheduling import lower_priority
 from sos.host.filesystem import lookup
+from sos.host.storage.io_errors import has_damaged_inode
 from sos.raft.messages import decode_members
 from sos.shared.redundancy import ListedMember
 from sos.tools.checkers.verify.findings import FINDINGS_MAX, Finding, shortage_message
@@ -281,7 +282,7 @@ def verify_blobs_alone(directory: Path, reporter: Reporter) -> None:
     for count, (root, blob) in enumerate(blobs, start=1):
         path = blob_path(str(root), blob)
         try:
-            opened = OpenedFile(disk, path, blob)
+            opened = open_replica(disk, str(root), blob)
             try:
                 opened.verify_all()
             finally:
@@ -338,7 +339,10 @@ def _files(root: Path, place: str, reporter: Reporter) -> Iterator[BlobId]:
             "corrupt replicas stay here until their blobs have enough intact replicas",
         ),
     ):
-        count = sum(1 for path in lookup.glob(root / name, "**/*") if lookup.is_file(path))
+        count = sum(
+            has_damaged_inode(ReadOnlyDisk(), str(path)) or lookup.is_file(path)
+            for path in lookup.glob(root / name, "**/*")
+        )
         if count:
             reporter.finding("blobs", f"{place}/{name}", f"{count} files: {what}", is_damage=False)
 

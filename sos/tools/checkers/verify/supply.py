@@ -13,7 +13,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from sos.blob.store.layout import blob_path
+from sos.blob.store.layout import blob_paths
 from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.catalog.schema.model import BlobRecord
 from sos.catalog.store import environment
@@ -80,7 +80,7 @@ def _count(catalog: Path, verified: Mapping[str, str]) -> int:
             node in record.holders
             or check_replica(ReadOnlyDisk(), root, expected).state is ReplicaState.SOUND
             for root, node in roots.items()
-            if os.path.exists(blob_path(root, record.blob))
+            if any(map(os.path.exists, blob_paths(root, record.blob)))
         )
 
     def is_unavailable(record: BlobRecord) -> bool:
