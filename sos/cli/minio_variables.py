@@ -16,6 +16,7 @@ from sos.config.minio_settings import parse_switch, protection_advice
 from sos.config.secret_files import read_secret_file
 from sos.config.secret_text import without_keys
 from sos.config.service_variables import is_service_variable
+from sos.host.filesystem.lookup import visible_mode
 from sos.host.filesystem.user_files import read_file
 
 _SECRETS_DIRECTORY: Final = "/run/secrets"
@@ -108,7 +109,7 @@ class Variables:
         if not path:
             return text
         mounted = os.path.join(_SECRETS_DIRECTORY, path)
-        path = mounted if os.path.exists(mounted) else path
+        path = mounted if visible_mode(mounted) else path
         if (text or path in _IMAGE_FILES) and self._is_absent(f"{name}_FILE", path):
             return text
         if text and os.path.isfile(path) and not os.path.getsize(path):
@@ -123,7 +124,7 @@ class Variables:
         ):
             return ""
         path = os.path.join(_SECRETS_DIRECTORY, name)
-        return self._read_secret("the secret", path) if os.path.exists(path) else ""
+        return self._read_secret("the secret", path) if visible_mode(path) else ""
 
     def _read_secret(self, source: str, path: str) -> str:
         return self._read(source, path, lambda: read_secret_file(path).strip())

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 from collections.abc import Sequence
 from typing import Final
 
 from sos.config.blob_dirs import unusable_name
 from sos.config.drive_paths import store_of
+from sos.host.filesystem.lookup import visible_mode
+from sos.host.storage.io_errors import refusing_unreadable
 from sos.host.storage.volumes import existing_parent, missing_mount, volume_of
 
 ONE_DIRECTORY: Final = (
@@ -46,17 +49,22 @@ def check_data_path(
 
     ``given`` has every value of ``--data``. A directory that already belongs to a node gets
     warnings only, because that node must keep starting, unless the system cannot reach its files.
+    Raises: StartRefused if its disk fails.
     """
     if problem := unusable_name(path):
         return [f"--data {path!r} {problem}"], []
     findings = []
     if len(set(given)) > 1:
         findings.append(f"--data is given {len(given)} times, but {ONE_DIRECTORY}")
-    if (store := store_of(path)) != path:
+    with refusing_unreadable(path):
+        store = store_of(path)
+        is_minio = stat.S_ISDIR(visible_mode(os.path.join(path, ".minio.sys")))
+        is_new = not stat.S_ISREG(visible_mode(os.path.join(path, "identity")))
+    if store != path:
         findings.append(
             f"--data {path!r} is a converted volume: use `sos minio server`, or give {store!r}"
         )
-    elif os.path.isdir(os.path.join(path, ".minio.sys")):
+    elif is_minio:
         findings.append(
             f"--data {path!r} holds a MinIO store (.minio.sys). `sos minio server` converts it if "
             "its format.json is readable and SOS has no store there yet; "
@@ -66,7 +74,6 @@ def check_data_path(
     if problem := missing_mount(path):
         findings.append(f"--data {path!r} {problem}: mount it")
     findings += _mistyped("--data", path)
-    is_new = not os.path.isfile(os.path.join(path, "identity"))
     if is_new:
         for directory in blob_dirs:
             findings += _mistyped("--blob-dir", directory)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import re
+import stat
 from collections.abc import Iterable
 from typing import Final
 
 from sos.base.errors import ConfigProblems
 from sos.host.filesystem import files
+from sos.host.filesystem.lookup import visible_mode
 
 RECORD_NAME: Final = "drives.json"
 STORE_NAME: Final = ".sos"  # The data directory inside a converted MinIO volume.
@@ -68,14 +70,22 @@ def _exists_with(found: re.Match[str], item: str) -> bool:
 
 
 def has_store(path: str) -> bool:
-    """Whether a node has used the directory, alone or as one of several drives."""
-    return os.path.isfile(os.path.join(path, "identity")) or is_drive(path)
+    """Whether a node has used the directory, alone or as one of several drives. Raises: OSError."""
+    return stat.S_ISREG(visible_mode(os.path.join(path, "identity"))) or is_drive(path)
 
 
 def store_of(path: str) -> str:
-    """Return the data directory inside a converted MinIO volume, and any other path as it is."""
+    """Return the data directory inside a converted MinIO volume, or ``path``. Raises: OSError."""
     inner = os.path.join(path, STORE_NAME)
-    return inner if os.path.isdir(inner) and not has_store(path) else path
+    return inner if stat.S_ISDIR(visible_mode(inner)) and not has_store(path) else path
+
+
+def store_or_failed_drive(path: str) -> str:
+    """Like ``store_of``, but return a failing drive as it is, so that the others can be used."""
+    try:
+        return store_of(path)
+    except OSError:
+        return path
 
 
 def given_path(path: str, among: Iterable[str]) -> str:
@@ -94,4 +104,4 @@ def create_inner_store(path: str) -> None:
 
 
 def is_drive(path: str) -> bool:
-    return os.path.exists(os.path.join(path, RECORD_NAME))
+    return bool(visible_mode(os.path.join(path, RECORD_NAME)))

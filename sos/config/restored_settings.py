@@ -5,7 +5,6 @@ The file is a JSON object. Its keys are named like MinIO's variables, without ``
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -14,6 +13,7 @@ import msgspec
 
 from sos.base.errors import ConfigProblems
 from sos.config.minio_settings import REGION_VARIABLES
+from sos.host.filesystem.lookup import name_exists
 from sos.host.storage.atomic_file import write_file
 from sos.host.storage.disk import OwnerPreservingDisk
 
@@ -38,9 +38,9 @@ def record_restrictions(data: str, settings: Mapping[str, str]) -> None:
 def recorded_restrictions(data: str) -> dict[str, str]:
     """Return the content of the file, which is empty if there is none. Raises: ConfigProblems."""
     path = Path(data, FILE_NAME)
-    if not os.path.lexists(path):
-        return {}
     try:
+        if not name_exists(path):
+            return {}
         return msgspec.json.decode(path.read_bytes(), type=dict[str, str])
     except (OSError, ValueError, msgspec.DecodeError) as error:
         problem = (

@@ -12,6 +12,7 @@ from sos.base.limits import KIB
 from sos.cli.minio_variables import Variables
 from sos.host.filesystem import lookup
 from sos.host.filesystem.user_files import clean_pem, read_file
+from sos.host.storage.io_errors import is_disk_fault
 from sos.net.trust import context_trusting
 
 # Compose files mount certificates in root's home, because MinIO's image runs as root.
@@ -38,7 +39,8 @@ def find_pairs(given: str | None, variables: Variables) -> tuple[list[tuple[str,
             folders = (path, *_possible_subfolders(path), *certbot_folders)
             misnamed += [(path, file) for folder in folders for file in _tls_files(folder)]
         except OSError as error:
-            if os.path.lexists(path) or (given and type(error) is PermissionError):
+            is_denied = given and type(error) is PermissionError
+            if os.path.lexists(path) or is_denied or is_disk_fault(error):
                 variables.problems.append(f"--certs-dir {error.filename}: {error.strerror}")
     if misnamed:
         path, file = misnamed[0]

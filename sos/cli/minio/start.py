@@ -28,6 +28,7 @@ from sos.config.minio_settings import ISSUER_RESTRICTION, without_secrets
 from sos.config.model import Config, OverlookedAuthority
 from sos.host.imports import preload
 from sos.host.platform import can_supervise
+from sos.host.storage.io_errors import refusing_unreadable
 from sos.node.drives import layout
 from sos.node.drives.files import Inspector
 from sos.node.startup.objections import Objections
@@ -327,5 +328,6 @@ def _all_ports(request: Request, route: Route, port: int) -> bool:
 def _route_of_host(request: Request) -> Route:
     """Return the route for one of several hosts. Its further drives hold only blobs."""
     data = request.volumes[0]
-    action = Action.SERVE if has_store(data) else Action.CREATE
+    with refusing_unreadable(data):
+        action = Action.SERVE if has_store(data) else Action.CREATE
     return Route(action=action, stores=(data,), states={data: DriveState()})

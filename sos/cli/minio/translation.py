@@ -210,11 +210,18 @@ def data_directories(volumes: Sequence[str], variables: Variables) -> list[str]:
     except ConfigProblems as error:
         variables.problems += error.problems
     variables.volumes = [os.path.abspath(os.path.expanduser(trim(path))) for path in paths]
-    if variables.doubts and any(has_store(store_of(path)) for path in variables.volumes):
+    if variables.doubts and any(map(_may_have_store, variables.volumes)):
         variables.warnings += variables.doubts
     else:
         variables.problems += variables.doubts
     return paths
+
+
+def _may_have_store(volume: str) -> bool:
+    try:
+        return has_store(store_of(volume))
+    except OSError:  # The start reports the drive, and may continue with the others.
+        return True
 
 
 def _root_settings(variables: Variables) -> dict[str, str]:

@@ -13,7 +13,7 @@ from sos.base.timing.clock import SystemClock
 from sos.cli.options import warn
 from sos.cluster.bootstrap.identity import lock_stopped
 from sos.cluster.recovery.force_recover import Survey, survey_directory
-from sos.config.drive_paths import expand_paths, store_of
+from sos.config.drive_paths import expand_paths, store_of, store_or_failed_drive
 from sos.host.platform import require_linux
 from sos.host.storage.disk import OwnerPreservingDisk
 from sos.node.drives.files import Inspector
@@ -27,7 +27,7 @@ def data_paths(arguments: Sequence[str]) -> list[str]:
     if len(paths := expand_paths(arguments)) == 1:
         return [store_of(paths[0])]
     require_linux("a store of several drives")
-    stores = Inspector().ask(paths, store_of, "")
+    stores = Inspector().ask(paths, store_or_failed_drive, "")
     return [stores[path] or path for path in paths]
 
 

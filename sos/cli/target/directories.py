@@ -19,7 +19,7 @@ from sos.base.text.text_input import trim
 from sos.cli.minio_variables import Variables
 from sos.config.addresses_file import FILE_NAME as ADDRESSES_NAME
 from sos.config.addresses_file import NodeAddresses, read_addresses
-from sos.config.drive_paths import RECORD_NAME, expand_paths, store_of
+from sos.config.drive_paths import RECORD_NAME, expand_paths, store_or_failed_drive
 from sos.config.root_keys_file import FILE_NAME as ROOT_KEYS_NAME
 from sos.host.background_call import BackgroundCall
 from sos.host.filesystem import lookup
@@ -80,7 +80,7 @@ def _intact_drive(data: str) -> str:
     if len(paths) == 1 and not all(drives[0].completeness):
         drives += _examine(_drives_of_store(drives[0].data))
     best = max(drives, key=lambda drive: drive.completeness)
-    return best.data if any(best.completeness) else store_of(data)
+    return best.data if any(best.completeness) else store_or_failed_drive(data)
 
 
 class _Drive(NamedTuple):
@@ -92,7 +92,7 @@ def _examine(paths: list[str]) -> list[_Drive]:
     """Read the drives in turn until one is complete. A hung drive does not hold up the next."""
 
     def read(path: str) -> _Drive:
-        data = store_of(path)
+        data = store_or_failed_drive(path)
         return _Drive(data, _completeness(data))
 
     unread = deque(paths)

@@ -108,13 +108,22 @@ def read_state(volume: str) -> DriveState:
         record = msgspec.convert(decode_document(content), Record)
     except (OSError, ValueError, msgspec.ValidationError) as error:
         has_disk_fault = is_disk_fault(error)
+    has_own_store = has_inner_store = is_elsewhere = False
+    try:
+        has_own_store = has_store(volume)
+        has_inner_store = has_store(store)
+        is_elsewhere = lookup.name_exists(os.path.join(volume, CONVERTED_ELSEWHERE))
+    except OSError as error:
+        if not is_disk_fault(error):
+            raise
+        has_disk_fault = True
     with suppress(OSError, FatalStop):
         drive = read_record(store)
     is_unfinished = Path(UNFINISHED_CONVERSION).name in names
     return DriveState(
-        has_own_store=has_store(volume),
-        has_inner_store=bool(record.revision) or has_store(store),
-        is_converted_elsewhere=os.path.lexists(os.path.join(volume, CONVERTED_ELSEWHERE)),
+        has_own_store=has_own_store,
+        has_inner_store=bool(record.revision) or has_inner_store,
+        is_converted_elsewhere=is_elsewhere,
         store_id=drive.layout.store_id if drive else "",
         is_unfinished=is_unfinished,
         # A conversion writes the marker before its first record, so a record without a marker means

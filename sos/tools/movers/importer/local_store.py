@@ -106,7 +106,7 @@ def _plain_tree(root: Path, into: str | None) -> FolderTree:
 
 
 def _has_system_folder(path: Path) -> bool:
-    return os.path.lexists(path / SYSTEM_BUCKET)
+    return lookup.name_exists(path / SYSTEM_BUCKET)
 
 
 def refuse_running_minio(paths: Sequence[Path]) -> None:
@@ -146,11 +146,12 @@ def _is_converted(drive: Path) -> bool:
     """Whether the drive was converted, so that clients may have written to its store since.
 
     A store that this user cannot enter counts as converted, because its state is unknown.
+    Raises: OSError.
     """
     store = drive / STORE_NAME
     is_closed = os.path.isdir(store) and not os.access(store, os.X_OK)
-    is_unfinished = os.path.exists(store / UNFINISHED_CONVERSION)
-    is_elsewhere = os.path.lexists(drive / CONVERTED_ELSEWHERE)
+    is_unfinished = lookup.name_exists(store / UNFINISHED_CONVERSION)
+    is_elsewhere = lookup.name_exists(drive / CONVERTED_ELSEWHERE)
     return is_closed or is_elsewhere or (has_store(str(store)) and not is_unfinished)
 
 
