@@ -59,7 +59,14 @@ LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not
 LIMITS_BELOW: Final = {
     LEVEL_SAFE_DEFAULTS: "An undo that is under way when a default encryption or a block of SSE-C "
     "is set can still complete. An object's ACL that an import or a restore corrects counts as a "
-    "client's change, so later runs neither replace nor delete that version.",
+    "client's change, so later runs neither replace nor delete that version. A rollback reports an "
+    "object that was made private as more open. The deletion of a bucket, or a change of its event "
+    "rules, waits for the webhooks that work, and gets 503 after 15 s. Events for a failing "
+    "webhook, or from that last moment, can be dropped, and only the log reports that. A form "
+    "upload is reported as `ObjectCreated:Put`. A store that returns to an earlier state reuses "
+    "version ids and event ids, unless it is a single node and you run `sos rejoin --moved`. A "
+    "corrected clock that was up to 90 days fast can displace scheduled snapshots. A jump of the "
+    "clock that is doubted meanwhile can never be confirmed as downtime.",
     LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early, stop scheduled "
     "snapshots and misdate history for `--at`. A rollback is refused if the snapshot's data is "
     "partly lost. `sos bucket show` cannot name an unmapped group whose people are still signed "

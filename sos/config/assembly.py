@@ -458,7 +458,7 @@ def _with_admin_token(given: Secrets, draft: Draft) -> Secrets:
         except ValueError as error:
             draft.problems.append(f"--admin-token-file {without_keys(path)}: {error}")
     if token and draft.given["admin"].get("auth") != "all":
-        draft.warnings.append("the admin token protects nothing without --admin-auth all")
+        draft.warnings.append("the admin token does not hide the status without --admin-auth all")
     return replace(given, admin_token=token)
 
 

@@ -535,8 +535,8 @@ class Secrets:
         Option(
             "--admin-token",
             parsers.TOKEN,
-            "The bearer token that may read the status and metrics under --admin-auth all: at "
-            "least 16 characters.",
+            "The bearer token for `sos member may-stop`, and for the status and metrics under "
+            "--admin-auth all: at least 16 characters.",
             is_secret=True,
         ),
     ] = field(default="", repr=False)
@@ -546,7 +546,7 @@ class Secrets:
         Option(
             "--admin-token-file",
             parsers.FILE,
-            "A file with the bearer token for --admin-auth all, instead of SOS_ADMIN_TOKEN.",
+            "A file with the admin token, instead of SOS_ADMIN_TOKEN.",
         ),
     ] = ""
 

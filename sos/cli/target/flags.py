@@ -114,7 +114,7 @@ def _with_target[Function: Callable[..., Any]](
         metavar="FILE",
         type=FILE,
         envvar="SOS_ADMIN_TOKEN_FILE",
-        help="The bearer token with which to read the status under --admin-auth all. "
+        help="The bearer token for may-stop, and for the status under --admin-auth all. "
         "[default: SOS_ADMIN_TOKEN_FILE, else SOS_ADMIN_TOKEN]",
     )
     @profile_option
