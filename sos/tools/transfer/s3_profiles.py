@@ -10,9 +10,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import field
 from typing import Any, NamedTuple
-lazy import configparser
-
-lazy from botocore.configloader import build_profile_map
 
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import decode_text, trim
@@ -146,7 +143,11 @@ def read_profile(environ: Mapping[str, str], explicit: str = "") -> Profile:
 def read_files(environ: Mapping[str, str]) -> AwsFiles:
     """Raises: StartRefused."""
     sections, credentials = (_read_sections(path, environ) for path in _paths(environ))
-    config = build_profile_map(sections) if sections else {"profiles": {}, "services": {}}
+    config: dict[str, Any] = {"profiles": {}, "services": {}}
+    if sections:
+        from botocore.configloader import build_profile_map
+
+        config = build_profile_map(sections)
     profiles = dict(config["profiles"])
     for name, section in credentials.items():
         profiles[name] = profiles.get(name, {}) | section
@@ -175,6 +176,8 @@ def _read_sections(path: str, environ: Mapping[str, str]) -> dict[str, dict[str,
         content = read_file(path)
     except ValueError as error:
         raise _Absent(f"cannot read {path}: {error}") from error
+    import configparser  # Most commands read no profile.
+
     parser = configparser.RawConfigParser(strict=False)
     # The parser's own messages quote the line, which may hold a secret.
     try:
