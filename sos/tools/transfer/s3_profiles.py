@@ -92,12 +92,16 @@ def ignores_endpoints(environ: Mapping[str, str], profile: Profile) -> bool:
 
 
 def s3_endpoints(environ: Mapping[str, str], profile: Profile) -> list[NamedEndpoint]:
-    """Return the S3 endpoints that the user has named. The first one takes precedence."""
-    if ignores_endpoints(environ, profile):
-        return []
+    """Return the S3 endpoints that the user has named. The first one takes precedence.
+
+    The endpoint of `--profile` is returned even if it is ignored, because it still says which
+    cluster the user means.
+    """
     url = profile.get("endpoint_url")
     if url and profile.is_explicit:
         return [NamedEndpoint("--profile", url, is_of_profile=True)]
+    if ignores_endpoints(environ, profile):
+        return []
     found = [
         NamedEndpoint(variable, text)
         for variable in ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")

@@ -88,11 +88,12 @@ def settings_from_environment(
     The proxy variables count only if ``transport`` supports a proxy.
     """
     profile = applicable_profile(environ, profile_flag)
-    endpoint = endpoint or next((named.url for named in s3_endpoints(environ, profile)), "")
+    step = "set AWS_ENDPOINT_URL"
+    if ignores_endpoints(environ, profile):
+        step = "set AWS_IGNORE_CONFIGURED_ENDPOINT_URLS to false"
+    elif not endpoint:
+        endpoint = next((named.url for named in s3_endpoints(environ, profile)), "")
     if not endpoint:
-        step = "set AWS_ENDPOINT_URL"
-        if ignores_endpoints(environ, profile):
-            step = "set AWS_IGNORE_CONFIGURED_ENDPOINT_URLS to false"
         raise NoEndpoint(f"no S3 endpoint is given: pass --endpoint or {step}; {ENDPOINT_FORM}")
     endpoint = parse_endpoint(endpoint)
     url = URL(endpoint)

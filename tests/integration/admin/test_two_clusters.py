@@ -259,10 +259,10 @@ class Case:
         flags = self.random.choice(choices)
         return dict.fromkeys(variables, self.other) | dict.fromkeys(flags, self.meant)
 
-    def run(self, sources, line=None):
+    def run(self, sources, line=None, **more):
         """The default address is that of the other cluster."""
         words = (line or self._line).format(**self._fields)
-        variables = ROOT_VARIABLES | {"AWS_CONFIG_FILE": self._world.files / "config"}
+        variables = ROOT_VARIABLES | {"AWS_CONFIG_FILE": self._world.files / "config"} | more
         for source, site in sources.items():
             if source.startswith("--"):
                 words += f" {source} {site.sources[source]}"
@@ -310,6 +310,17 @@ def test_change_is_refused_until_flags_choose_a_cluster(line, case):
     assert (done.code != 0) == line.startswith(REJECTED), done
     if done.code == 0 and line != REPLACES_ROOT_KEY:  # The marks need the root key.
         assert case.meant.new_changes(), "the command reported a change that is not in the log"
+
+
+@pytest.mark.parametrize("line", ["bucket delete {name} --yes", "snapshot create {name} new"])
+def test_profile_whose_endpoint_is_ignored_changes_no_other_cluster(line, case):
+    case.seed(case.meant, case.other)
+
+    for variable in ({}, {"SOS_DATA": case.other}, {"SOS_ADMIN": case.other}):
+        sources = variable | {"--profile": case.meant}
+        done = case.run(sources, AWS_IGNORE_CONFIGURED_ENDPOINT_URLS="true")
+        assert (done.code, case.other.new_changes()) == (2, []), (list(sources), done)
+    assert case.meant.new_changes() == []
 
 
 @pytest.mark.parametrize("line", READS)
