@@ -107,7 +107,7 @@ COMMAND_REGISTRY: Final[CommandRegistry[Command]] = CommandRegistry(
     Tagged(27, RecordTime, fenced=False),
     Tagged(28, RepairMarks, fenced=False),
     Tagged(29, RecordMirrorContact, fenced=False),
-    Tagged(99, SkipNumbers, fenced=False),
+    Tagged(97, SkipNumbers, fenced=False),
 )
 assert COMMAND_REGISTRY.encoders.keys() == set(get_args(Command)), "a command lacks its tag"
 forbid_later_fields(RaiseLevel)  # Such a field would change the level that the command raises.
