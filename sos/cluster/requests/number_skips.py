@@ -38,16 +38,17 @@ class NumberSkips:
         if not (is_due or self._wanted):
             return None
         with self._store.view() as view:
+            if view.level() < LEVEL_SAFE_DEFAULTS:
+                return None  # The skip stays due for the first write after the level rises.
             numbering = numbering_of(view)
-            if is_due and view.level() >= LEVEL_SAFE_DEFAULTS:
+            if is_due:
                 wanted = index_by_clock(now_ms) + numbering.lead - view.applied_index
                 if term != self._term:
                     random = self._ids.random_bytes(RANDOM_SKIP_BYTES)
                     wanted = fresh_start(numbering.skipped, wanted, random)
                 self._wanted = max(self._wanted, min(wanted, SKIPPED_MAX))
-        if is_due:
-            self._term = term
-            self._planned_ms = now_ms
+                self._term = term
+                self._planned_ms = now_ms
         if self._wanted <= numbering.skipped:
             self._wanted = 0
             return None

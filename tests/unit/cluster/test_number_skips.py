@@ -57,7 +57,11 @@ def test_numbers_ascend_and_fit_after_any_wrong_clock(leader):
     assert positions[-1] - positions[1] > 4, "a clock that is behind causes a random skip"
 
 
-def test_an_upgraded_cluster_keeps_its_level(tmp_path):
+def test_an_upgraded_cluster_skips_with_the_first_write_after_its_level_rises(tmp_path):
     with open_catalog(tmp_path) as catalog:
         catalog.do(RaiseLevel(level=LEVEL_SAFE_DEFAULTS - 1))
-        assert Leader(catalog).skips.command_for_entry(1) is None
+        leader = Leader(catalog)
+        assert leader.skips.command_for_entry(1) is None
+        before = leader.write()
+        catalog.do(RaiseLevel(level=LEVEL_SAFE_DEFAULTS))
+        assert leader.write() > before + 60 * 1000
