@@ -96,7 +96,7 @@ def replay(versions, event):
     subject = (version, event.is_marker, event.etag, event.size_bytes)
     if event.is_permanent:
         versions.remove(subject)
-    elif event.cause.event_type == "tagged":
+    elif event.event_type == "tagged":
         assert subject in versions
     else:
         versions[:] = [subject, *(each for each in versions if each[0] != version)]
@@ -128,7 +128,7 @@ def test_replay_of_the_feed_equals_the_bucket(first, steps):
             cursor = page.cursor
             for _, event in page.entries:
                 replay(replica[event.key], event)
-                assert (event.cause.event_type == "expired") == (kind == "expire")
+                assert (event.event_type == "expired") == (kind == "expire")
             assert replica == {
                 name: [(one.version, one.is_marker, one.etag, one.size_bytes) for one in records]
                 for name, records in after.items()

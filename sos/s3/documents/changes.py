@@ -32,7 +32,7 @@ def render_changes(page: ChangePage, version_id: Callable[[VersionNumber], str])
         events.append(
             {
                 "cursor": page.cursor_of(entry),
-                "type": event.cause.event_type,
+                "type": event.event_type,
                 "key": event.key,
                 **version_fields(event),
                 "time": format_iso_ms(event.time_ms),

@@ -12,9 +12,10 @@ from dataclasses import replace
 import pytest
 
 from sos.base.limits import MIB
+from sos.client import Client
 from sos.tools.movers.importer.copier import VersionImport
 from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.operator import s3_client
+from tests.support.cluster.operator import s3_client, succeed
 from tests.support.s3.imports import import_report, problems, run_import, versioned_bucket
 from tests.support.s3.minio import run_script, serve_minio
 from tests.support.s3.minio_volumes import NEWEST, content, fill_rich, make_volume, program, record
@@ -385,11 +386,17 @@ def test_a_key_is_withheld_until_its_newest_version_is_copied(node, s3, tmp_path
     for part in parts:
         flip_byte(part)
 
+    versioned_bucket(s3, "withheld")
+    succeed(node, "bucket", "changes", "enable", "withheld")
     for flags in ((), ("--delete",)):
         assert run_import(node, str(drive), {}, *flags).returncode == 1
         assert bodies(s3, "withheld") == {}
         listed = s3.list_object_versions(Bucket="withheld")
         assert (len(listed["Versions"]), len(listed["DeleteMarkers"])) == (2, 2)
+
+    verified = run_import(node, str(drive), {}, "--verify")
+    events = [event.type for event in Client(s3).changes("withheld").poll() if event.key == "last"]
+    assert (events, verified.stdout.count("lacked the newest")) == (["created", "deleted"], 2)
 
     for part, intact in parts.items():
         part.write_bytes(intact)

@@ -42,11 +42,6 @@ class Cause(Enum):
     DELETE_TAGS = 9
     POST = 10  # A form upload. Below level 22, it is a PUT.
 
-    @property
-    def event_type(self) -> str:
-        """The type in the feed's JSON: created, deleted, expired or tagged."""
-        return _EVENT_TYPES[self]
-
 
 _EVENT_TYPES: Final = {
     Cause.PUT: "created",
@@ -105,6 +100,13 @@ class Event:
     # The version's headers, unless the version is deleted. They are recorded only in a bucket with
     # an arn:minio: rule.
     headers: StoredHeaders | None = None
+
+    @property
+    def event_type(self) -> str:
+        """The type in the feed's JSON: created, deleted, expired or tagged."""
+        event_type = _EVENT_TYPES[self.cause]
+        # An import or a restore also creates delete markers.
+        return "deleted" if self.is_marker and event_type == "created" else event_type
 
 
 class FeedEntry(NamedTuple):

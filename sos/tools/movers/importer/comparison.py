@@ -17,6 +17,7 @@ from sos.tools.movers.importer.source import SourceBucket
 from sos.tools.transfer.ingest_client import IngestClient, UnreadableVersion
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import S3ClientError
+from sos.tools.transfer.version_copier import WITHHELD_BY_IMPORT
 
 _BODIES_MAX: Final = 8  # The bodies that are read at once.
 
@@ -179,6 +180,8 @@ class Comparison:
 
 
 def _describe(version: SourceVersion | ListedVersion) -> str:
+    if version.origin == WITHHELD_BY_IMPORT:
+        return "the delete marker that an import added because it lacked the newest version"
     if version.is_marker:
         return "a delete marker"
     return f"a version of {version.size_bytes:,} bytes with the ETag {version.etag}"
