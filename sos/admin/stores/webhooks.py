@@ -167,7 +167,8 @@ class Webhooks:
                 named += f" and {len(buckets) - _BUCKETS_NAMED_MAX} more"
             raise Conflict(
                 f"the webhook {name} is used by {named}: remove it from the notification "
-                "configuration of each bucket first, or add --force"
+                "configuration of each bucket first, and wait until `sos webhook list` shows no "
+                "lag, or add --force"
             )
         await self._catalog.propose("the webhooks", RemoveWebhook(name=name))
         return buckets

@@ -18,6 +18,7 @@ from sos.catalog.schema.feed.cursors import CursorCodec, CursorExpired
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, Period
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.tables import DELIVERIES
+from sos.catalog.store.row_reader import RowReader
 from sos.catalog.store.seek import key_before
 from sos.catalog.store.views import View
 
@@ -197,7 +198,9 @@ def cursor_codec(view: View, bucket: BucketRecord) -> CursorCodec:
     )
 
 
-def list_deliveries(view: View, *, after: str = "", limit: int) -> list[BucketDeliveries]:
+def list_deliveries(
+    view: RowReader, *, after: str = "", limit: int | None
+) -> list[BucketDeliveries]:
     """Return the rows of the buckets after the name ``after``, sorted by name."""
     rows = view.scan_rows(DELIVERIES.prefix, DELIVERIES.row_key(after) + b"\0")
     return [DELIVERIES.decode(*row) for row in islice(rows, limit)]

@@ -184,7 +184,8 @@ def delete(admin: Address, data: str | None, force: bool, as_json: bool, name: s
     """Delete the webhook NAME.
 
     After --force, buckets keep their configuration. Their events wait, as for a target that is
-    down, until a webhook of the same name is added.
+    down, until a webhook of the same name is added. Events that still wait under a removed rule or
+    a deleted bucket are dropped, and count as a gap.
     """
     confirm(f"Permanently remove the webhook {name} with its signing secret?")
     removed = ask(admin, data, REMOVE_WEBHOOK, WebhookRemoval(name, force)).document

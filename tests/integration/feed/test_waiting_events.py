@@ -13,6 +13,7 @@ from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import metric, until
 from tests.support.cluster.operator import run, run_json, s3_client, succeed
 from tests.support.cluster.releases import RELEASE_0_9_0, checkout
+from tests.support.cluster.restores import back_up, sos
 from tests.support.cluster.webhooks import DEADLINE_S, Receiver, notify, wait_for_status
 from tests.support.release.upgrades import stop, wait_level
 
@@ -152,6 +153,16 @@ def test_removing_a_webhook_that_no_rule_names_ends_its_wait_with_a_gap(node, s3
 
     (finding,) = (row for row in run_json(node, "doctor") if name in row["what"])
     assert "missed events" in finding["what"]
+
+
+def test_restore_names_the_webhook_of_a_deleted_bucket(node, s3, name, tmp_path):
+    s3.put_object(Bucket=name, Key="waiting")
+    succeed(node, "bucket", "delete", name, "--force", "--yes")
+    back_up(node, tmp_path / "backup")
+
+    done = sos("restore", tmp_path / "backup", "--data", tmp_path / "restored", "--name", "n1")
+
+    assert f"`sos webhook create {name} URL`" in done.stdout + done.stderr
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
+from sos.catalog.store.changes import list_deliveries
 from sos.catalog.store.row_reader import RowReader
 from sos.config.restored_settings import restrictions_in
 from sos.s3.protection.comparison import compare
@@ -34,6 +35,12 @@ class ClusterChanges:
         self._before = {bucket.name: describe(rows, bucket) for bucket in rows.buckets()}
         self._was_paused = rows.get(LIFECYCLE_PAUSES, WHOLE_CLUSTER) is not None
         self._mirrors = mirrors(rows)
+        # These include the webhooks whose events have outlived their rule or their bucket.
+        self._webhooks_in_use = {
+            delivery.webhook
+            for row in list_deliveries(rows, limit=None)
+            for delivery in row.deliveries
+        }
 
     def differences(self, rows: RowReader) -> list[ProtectionDifference]:
         """Compare the completed catalog with the backup."""
@@ -49,7 +56,7 @@ class ClusterChanges:
         found = [
             f"the webhook {name} was not restored, so its events wait: "
             f"`sos webhook create {name} URL` resumes delivery"
-            for name in sorted({name for bucket in self._before for name in self._webhooks(bucket)})
+            for name in sorted(self._webhooks_in_use)
         ]
         paused = "all mirrors are paused: continue with `sos mirror resume` or `sos mirror promote`"
         return [*found, paused] if self._mirrors else found
