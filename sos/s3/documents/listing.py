@@ -9,9 +9,7 @@ continuation token if there is one, and otherwise from ``start-after`` or ``mark
 A token holds the last entry and a MAC under a cluster-wide secret. It works on every node and never
 expires. Each page is one snapshot of the catalog, but a listing as a whole is not.
 
-A page may end early after skipping many delete markers. It is then truncated although it is short
-or empty. ListObjects sends ``NextMarker`` only in that case, or for a truncated page with a
-delimiter.
+A truncated page may be short after very many delete markers, but it always has an entry.
 """
 
 from __future__ import annotations
