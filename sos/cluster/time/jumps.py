@@ -256,7 +256,9 @@ def _accept_oldest(time: TrustedTime) -> TrustedTime:
         accepted = ClockJump(trusted_ms, jump.size_ms)
     else:
         if (period := early_dates(jump)) is not None:
-            time = _with_period(time, period)
+            # A write is dated before the leader reads the clock for the record in front of it.
+            start_ms = max(period.start_ms - TOLERANCE_MS, 0)
+            time = _with_period(time, period._replace(start_ms=start_ms))
         if accepted is None or 2 * jump.size_ms >= abs(accepted.size_ms):
             accepted = jump
     jumps = tuple(other._replace(at_ms=other.at_ms + jump.size_ms) for other in others)

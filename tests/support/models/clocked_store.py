@@ -42,6 +42,7 @@ EXPIRY_DAYS = 30
 LOCK_DAYS = 2
 WINDOW_DAYS = 60
 SCHEDULED_KEEP = 3
+PROPOSAL_MS = 4  # A gateway dates a write before the leader reads its own clock.
 
 
 class MachineClock:
@@ -138,9 +139,12 @@ class ClockedStore:
         """Run the leader's work at the start, at the end, and a few times in between."""
         self.tick()
         for _ in range(4):
-            self.clock.true_ms += duration_ms // 4
-            self.clock.running_ms += duration_ms // 4
+            self._pass(duration_ms // 4)
             self.tick()
+
+    def _pass(self, duration_ms):
+        self.clock.true_ms += duration_ms
+        self.clock.running_ms += duration_ms
 
     def tick(self):
         self.trusted_clock.update()
@@ -173,10 +177,12 @@ class ClockedStore:
     def write(self):
         """Write a new key to each bucket, and let two seconds pass."""
         key, true_ms = f"key-{len(self.written)}", self.clock.true_ms
+        date_ms = self.date_ms()
+        self._pass(PROPOSAL_MS)
         for bucket in ("bucket", "expiring", "locked"):
-            stored = self.do(put(key, bucket=bucket, modified_ms=self.date_ms()))
+            stored = self.do(put(key, bucket=bucket, modified_ms=date_ms))
         self.written.append(Written(key, true_ms, stored.version))
-        self.run_for(2000)
+        self.run_for(2000 - PROPOSAL_MS)
         return self.written[-1]
 
     def doubts(self):

@@ -125,6 +125,7 @@ def test_clock_that_ntp_corrects_after_the_start_expires_nothing_new(store):
     store.clock.has_ntp = True
     store.tick()
     old = store.write()
+    store.run_for(MINUTE_MS)  # Dates that are closer to the start cannot be told apart.
     store.restart(off_ms=60 * DAY_MS, error_ms=-60 * DAY_MS)
     new = store.write()
 
