@@ -68,7 +68,7 @@ class DoubtedJump(Struct, frozen=True, kw_only=True):
     since_ms: int  # Dates from this time on may be too early.
     end_ms: int
     size_s: int
-    is_confirmable: bool  # Nothing proves that the clock was wrong.
+    is_confirmable: bool  # At least a part of it may be downtime.
     due: DueCounts | None = None  # In a dry run, what confirming it adds to the jumps before it.
 
     def describe(self) -> str:

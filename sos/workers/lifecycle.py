@@ -245,7 +245,7 @@ def _doubts(view: View) -> bytes:
     """Name the jumps that the operator can confirm, which makes more versions due the same day."""
     time = view.get(TRUSTED_TIME, None)
     periods = () if time is None else time.wrong_dates
-    return " ".join(period.jump_id for period in periods if period.is_confirmable).encode()
+    return " ".join(period.jump_id for period in periods if period.downtime_ms).encode()
 
 
 def _starting_point(

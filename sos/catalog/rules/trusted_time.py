@@ -129,4 +129,4 @@ def early_dates(jump: ClockJump, earlier_jumps_ms: int = 0) -> WrongDates | None
     if jump.size_ms < 0:  # The clock is still wrong, so the true time can be any later one.
         return WrongDates(jump.doubted_since_ms, NUMBER_MAX, early_ms=NUMBER_MAX)
     end_ms = jump.at_ms + earlier_jumps_ms + jump.size_ms
-    return WrongDates(jump.doubted_since_ms, end_ms, jump.size_ms, 0, jump.is_confirmable)
+    return WrongDates(jump.doubted_since_ms, end_ms, jump.size_ms, 0, jump.downtime_ms)

@@ -31,7 +31,7 @@ class ClockJump(NamedTuple):
     # If the clock turns out to be ahead of the trusted time, the dates that writes got since this
     # time are too early. None if the store may simply have been switched off.
     doubted_since_ms: int | None = None
-    is_confirmable: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False  # As in ``WrongDates``.
+    downtime_ms: Annotated[int, Since(LEVEL_SAFE_DEFAULTS)] = 0  # As in ``WrongDates``.
 
 
 class WrongDates(NamedTuple):
@@ -44,8 +44,8 @@ class WrongDates(NamedTuple):
     end_ms: int
     early_ms: int = 0
     late_ms: int = 0
-    # Nothing proves that the clock was wrong, so the operator may confirm that it was downtime.
-    is_confirmable: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
+    # The part of ``early_ms`` that no step back explains. The operator may confirm it as downtime.
+    downtime_ms: Annotated[int, Since(LEVEL_SAFE_DEFAULTS)] = 0
 
     @property
     def jump_id(self) -> str:

@@ -13,7 +13,7 @@ If the clock undoes a jump, the record keeps only the period in which writes got
 
 A forward jump is doubted if the clock may have been behind before it. Ages then count as if it was,
 until the operator confirms that the jump was downtime. A step back proves that the clock was wrong,
-so a doubt that follows from one cannot be confirmed.
+so the part of a jump that may correct one cannot be confirmed.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 
 from sos.base.values import value
 from sos.catalog.rules.trusted_time import early_dates
+from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.trusted_time import TOLERANCE_MS, ClockJump, TrustedTime, WrongDates
 from sos.shared.lifecycle_rule import DAY_MS
 from sos.status.clock_types import DoubtedJump
@@ -43,12 +44,12 @@ class ClockReading:
     # downtime.
     was_running: bool
     is_test: bool  # A test sets the clock, and each jump counts as time that has passed.
-    marks_confirmable: bool  # Whether the feature level allows ``is_confirmable``.
+    marks_confirmable: bool  # Whether the feature level allows ``downtime_ms``.
 
 
 class _Doubt(NamedTuple):
     since_ms: int | None  # From this time on, writes may have been dated too early.
-    is_confirmable: bool = False
+    proven_ms: int = 0  # This much of the jump may correct a clock that is known to be wrong.
 
 
 def first_time(reading: ClockReading) -> TrustedTime:
@@ -87,11 +88,13 @@ def accept_clock(time: TrustedTime, downtime: Collection[str] = ()) -> TrustedTi
         time = _accept_oldest(time)
     # The clock is right, so an accepted backward jump will not be undone.
     accepted = None if _set_back_ms(time) else time.accepted
-    periods = tuple(
-        period
+    settled = (
+        period._replace(early_ms=period.early_ms - period.downtime_ms, downtime_ms=0)
+        if period.jump_id in downtime
+        else period
         for period in time.wrong_dates
-        if not (period.is_confirmable and period.jump_id in downtime)
     )
+    periods = tuple(period for period in settled if period.early_ms or period.late_ms)
     return replace(
         time, accepted=accepted, unconfirmed_since_ms=None, wrong_dates=periods, step_back=None
     )
@@ -105,7 +108,7 @@ def doubted_jumps(time: TrustedTime) -> list[DoubtedJump]:
             since_ms=period.start_ms,
             end_ms=period.end_ms,
             size_s=period.early_ms // 1000,
-            is_confirmable=period.is_confirmable,
+            is_confirmable=period.downtime_ms > 0,
         )
         for period in accept_clock(time).wrong_dates
         if period.early_ms
@@ -144,21 +147,28 @@ def _doubt_large_jumps(time: TrustedTime, reading: ClockReading) -> TrustedTime:
     clock may have been years behind, as in a store that was created without a network. Only the
     operator can confirm that the store was really off for so long.
     """
-    doubt = _Doubt(time.unconfirmed_since_ms, reading.marks_confirmable)
-    jumps = (_doubted(jump, [doubt] if jump.size_ms > JUMP_MS_MAX else []) for jump in time.jumps)
+    doubts = [_Doubt(time.unconfirmed_since_ms)]
+    jumps = (
+        _doubted(jump, [_doubt_of(jump), *doubts], reading) if jump.size_ms > JUMP_MS_MAX else jump
+        for jump in time.jumps
+    )
     return replace(time, jumps=tuple(jumps))
 
 
 def _doubt_of(jump: ClockJump) -> _Doubt:
-    return _Doubt(jump.doubted_since_ms, jump.is_confirmable)
+    proven_ms = jump.size_ms - jump.downtime_ms if jump.size_ms > 0 else NUMBER_MAX
+    return _Doubt(jump.doubted_since_ms, proven_ms)
 
 
-def _doubted(jump: ClockJump, doubts: list[_Doubt]) -> ClockJump:
-    """Add ``doubts`` to a jump. It is confirmable only if each of its doubts is."""
-    doubts = [doubt for doubt in (_doubt_of(jump), *doubts) if doubt.since_ms is not None]
+def _doubted(jump: ClockJump, doubts: list[_Doubt], reading: ClockReading) -> ClockJump:
+    """Return the jump with ``doubts``. What they do not prove can be confirmed as downtime."""
+    doubts = [doubt for doubt in doubts if doubt.since_ms is not None]
+    rest_ms = jump.size_ms - sum(doubt.proven_ms for doubt in doubts)
     return jump._replace(
         doubted_since_ms=_earliest([doubt.since_ms for doubt in doubts]),
-        is_confirmable=min((doubt.is_confirmable for doubt in doubts), default=False),
+        downtime_ms=rest_ms
+        if doubts and reading.marks_confirmable and rest_ms > TOLERANCE_MS
+        else 0,
     )
 
 
@@ -197,30 +207,29 @@ def _after_jump(time: TrustedTime, reading: ClockReading) -> TrustedTime:
     doubts = [_doubt_of(jump) for jump in undone]
     if gap_ms < -TOLERANCE_MS:
         # Writes are now dated by the trusted time, which lacks any downtime before this jump.
-        doubts.append(_Doubt(time.trusted_ms))
+        doubts.append(_Doubt(time.trusted_ms, NUMBER_MAX))
     if step_ms < 0:
         time = _with_step_back(time, date_ms, step_ms)
     else:
         # A step forward that undoes at least half of a step back is a correction, not downtime.
         if (back := time.step_back) is not None and 2 * step_ms >= -back.size_ms:
-            doubts.append(_Doubt(back.at_ms))
+            doubts.append(_Doubt(back.at_ms, -back.size_ms))
             time = replace(time, step_back=None)
         if reading.was_running:  # The clock may have been behind until now.
-            doubts.append(_Doubt(time.unconfirmed_since_ms, reading.marks_confirmable))
+            doubts.append(_Doubt(time.unconfirmed_since_ms))
         elif step_ms <= JUMP_MS_MAX:  # After downtime, a new setting of the clock begins.
             time = replace(time, unconfirmed_since_ms=None)
 
     if abs(gap_ms - kept_ms) > TOLERANCE_MS:
-        kept.append(_doubted(ClockJump(time.trusted_ms, gap_ms - kept_ms), doubts))
+        kept.append(_doubted(ClockJump(time.trusted_ms, gap_ms - kept_ms), doubts, reading))
     if len(kept) > _ITEMS_MAX:
         # Merge the smallest neighbours, unless their sum would be too large to be accepted. The
         # newest jump stays apart, because the clock may undo it.
         index = min(range(len(kept) - 2), key=lambda index: _total_ms(kept[index : index + 2]))
         older, newer = kept[index : index + 2]
         if (size_ms := older.size_ms + newer.size_ms) <= JUMP_MS_MAX:
-            kept[index : index + 2] = [
-                _doubted(newer._replace(size_ms=size_ms), [_doubt_of(older)])
-            ]
+            doubts = [_doubt_of(older), _doubt_of(newer)]
+            kept[index : index + 2] = [_doubted(newer._replace(size_ms=size_ms), doubts, reading)]
     return replace(time, jumps=tuple(kept))
 
 
@@ -247,7 +256,7 @@ def _accept_oldest(time: TrustedTime) -> TrustedTime:
             start_ms = accepted.at_ms
         # A jump that the clock has taken back was not downtime.
         periods = (
-            period._replace(is_confirmable=period.is_confirmable and period.end_ms <= trusted_ms)
+            period if period.end_ms <= trusted_ms else period._replace(downtime_ms=0)
             for period in time.wrong_dates
         )
         time = replace(time, wrong_dates=tuple(periods))
@@ -269,7 +278,7 @@ def _with_period(time: TrustedTime, period: WrongDates) -> TrustedTime:
     periods = [*time.wrong_dates, period]
     if len(periods) > _ITEMS_MAX:
         # Merge the oldest neighbours of one kind, so that a proof absorbs no mere doubt.
-        kinds = [period.is_confirmable for period in periods]
+        kinds = [period.downtime_ms > 0 for period in periods]
         index = min(range(_ITEMS_MAX), key=lambda index: kinds[index] != kinds[index + 1])
         older, newer = periods[index : index + 2]
         merged = WrongDates(
@@ -277,7 +286,7 @@ def _with_period(time: TrustedTime, period: WrongDates) -> TrustedTime:
             end_ms=max(older.end_ms, newer.end_ms),
             early_ms=older.early_ms + newer.early_ms,
             late_ms=max(older.late_ms, newer.late_ms),
-            is_confirmable=older.is_confirmable and newer.is_confirmable,
+            downtime_ms=older.downtime_ms + newer.downtime_ms,
         )
         periods[index : index + 2] = [merged]
     return replace(time, wrong_dates=tuple(periods))

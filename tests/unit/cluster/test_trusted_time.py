@@ -314,6 +314,30 @@ def test_old_store_that_ntp_meets_can_be_confirmed(store):
     assert store.is_expired(written)
 
 
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_downtime_after_a_corrected_fast_start_can_be_confirmed(store, is_paused):
+    """Only the size of the step back stays in doubt."""
+    store.restart(error_ms=2 * HOUR_MS)
+    store.run_for(MINUTE_MS)
+    store.restart()
+    store.run_for(DAY_MS)
+    old = store.write()
+    store.run_for(DAY_MS)
+    new = store.write()
+    if is_paused:
+        store.pause(LOCK_DAYS * DAY_MS + HOUR_MS)
+    else:
+        store.restart(off_ms=LOCK_DAYS * DAY_MS + HOUR_MS)
+    store.accept_clock()
+    assert not store.is_unlocked(old), "P44: the lock ended without a confirmation"
+
+    store.accept_clock(store.doubts())
+    store.accept_clock(store.doubts())
+
+    assert store.is_unlocked(old)
+    assert not store.is_unlocked(new), "P44: the record of the step back was dropped"
+
+
 def test_confirmation_covers_only_the_jumps_that_it_names(store):
     store.pause(HOUR_MS)
     shown = store.doubts()
