@@ -64,7 +64,7 @@ async def accept_clock(member: LocalMember, decision: ClockDecision) -> ClockAcc
             chosen = [name for name in confirmable if name in downtime or not downtime]
             return await _dry_run(member, record, chosen)
         if (command := trusted_clock.record_of_acceptance(downtime)) is None:
-            return ClockAcceptance(moved_s=moved_ms // 1000, jumps=doubted)
+            return ClockAcceptance(moved_s=round(moved_ms / 1000), jumps=doubted)
         if await member.propose(command) == Done():
             moved_ms += record.offset_ms
             downtime = ()
@@ -79,7 +79,7 @@ async def _dry_run(member: LocalMember, time: TrustedTime, chosen: list[str]) ->
     accepting, *added = (DueCounts(**(after - before)) for before, after in pairwise(totals))
     due = dict(zip(chosen, added, strict=True))
     doubted = [replace(jump, due=due.get(jump.id)) for jump in jumps.doubted_jumps(time)]
-    return ClockAcceptance(time.offset_ms // 1000, doubted, accepting, is_partial)
+    return ClockAcceptance(round(time.offset_ms / 1000), doubted, accepting, is_partial)
 
 
 async def _count(member: LocalMember, times: list[TrustedTime], totals: list[Counter[str]]) -> bool:

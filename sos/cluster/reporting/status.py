@@ -289,7 +289,7 @@ def _clock_status(member: LocalMember) -> ClockStatus | None:
     wait_ms = trusted_clock.wait_ms(time)
     return ClockStatus(
         trusted_ms=time.trusted_ms,
-        offset_s=time.offset_ms // 1000,
+        offset_s=round(time.offset_ms / 1000),
         accepted_in_s=None if wait_ms is None else wait_ms // 1000,
     )
 

@@ -107,7 +107,7 @@ def doubted_jumps(time: TrustedTime) -> list[DoubtedJump]:
             id=period.jump_id,
             since_ms=period.start_ms,
             end_ms=period.end_ms,
-            size_s=period.early_ms // 1000,
+            size_s=round(period.early_ms / 1000),
             is_confirmable=period.downtime_ms > 0,
         )
         for period in accept_clock(time).wrong_dates
