@@ -27,6 +27,7 @@ from sos.shared.redundancy import Scheme
 _LAG_GRACE_S: Final = 0.25
 _LAG_GRACE_SHARE: Final = 0.2
 _STALL_S: Final = 10.0  # The write fails if the quorum accepts no data for this long.
+_FULL_ERRORS: Final = (DiskFull, PeerFull)
 
 
 @value()
@@ -44,6 +45,7 @@ class WrittenBlob:
     holders: tuple[NodeId, ...]
     failed: tuple[NodeId, ...] = ()
     unconfirmed: tuple[NodeId, ...] = ()
+    met_full_disk: bool = False  # A member refused the blob for lack of space.
     scheme: Scheme | None = None  # If set, the blob has durable ``fragments`` and no holders.
     fragments: tuple[Fragment, ...] = ()
 
@@ -205,6 +207,7 @@ class FanOut:
             holders=tuple(stream.node for stream in self.streams if self.holds(stream)),
             failed=tuple(self._failed()) if self._has_substitutes else (),
             unconfirmed=tuple(stream.node for stream in self.streams if stream.is_unconfirmed),
+            met_full_disk=self._has_substitutes and self._met_full_disk(),
         )
 
     def _failed(self) -> list[NodeId]:
@@ -256,11 +259,11 @@ class FanOut:
         self._quorum = min(self._quorum, possible)
 
     def _unavailable(self) -> Unavailable:
-        errors = [stream.error for stream in self.streams if stream.error is not None]
         reasons = "; ".join(
             f"{stream.node}: {stream.error}" for stream in self.streams if stream.error
         )
         message = f"no write quorum of {self._full_quorum}: {reasons or 'too few members answer'}"
-        if any(isinstance(error, DiskFull | PeerFull) for error in errors):
-            return StorageFull(message)
-        return NoMajority(message)
+        return StorageFull(message) if self._met_full_disk() else NoMajority(message)
+
+    def _met_full_disk(self) -> bool:
+        return any(isinstance(stream.error, _FULL_ERRORS) for stream in self.streams)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.base.errors import Corruption, NoMajority, Unavailable
+from sos.base.errors import Corruption, NoMajority, StorageFull, Unavailable
 from sos.base.limits import MIB
 
 if TYPE_CHECKING:
@@ -107,7 +107,8 @@ class PlacedWriter:
         quorum = placement.write_quorum
         wanted_count = len(written.holders) + len(written.failed)
         wanted_count = max(wanted_count, quorum) if written.size_bytes <= COPY_BYTES_MAX else quorum
-        error: Unavailable = NoMajority(f"no write quorum of {quorum}: too few members answer")
+        cause = StorageFull if written.met_full_disk else NoMajority
+        error: Unavailable = cause(f"no write quorum of {quorum}: too few members took the blob")
         try:
             while (missing_count := wanted_count - len(written.holders)) > 0:
                 skipped = tried | self._avoided()

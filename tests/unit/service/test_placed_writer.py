@@ -129,6 +129,20 @@ def test_write_without_a_quorum_fails_and_leaves_no_replica(refusing):
     assert gateway.peers.stored == {}
 
 
+def test_full_members_are_blamed_if_the_substitutes_fill_up_during_the_body():
+    gateway = Gateway()
+    gateway.peers.refusing = set(gateway.ranked[:2])
+    put = gateway.peers.put
+
+    def put_and_fill(*arguments):
+        gateway.link.state = replace(gateway.link.state, without_room=tuple(gateway.ranked[3:]))
+        return put(*arguments)
+
+    gateway.peers.put = put_and_fill
+    with pytest.raises(StorageFull):
+        gateway.write()
+
+
 def test_reads_are_spread_over_the_holders_and_prefer_the_own_zone():
     holders = frozenset(NODES[1:4])
     members = Gateway().members
