@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,6 +11,7 @@ import msgspec
 
 from sos.base.limits import MIB
 from sos.base.names.bucket_names import is_bucket_name
+from sos.host.filesystem.lookup import name_exists
 from sos.minio.volume.files import cannot_read, find_object, has_file, open_file, subfolders
 from sos.minio.volume.model import SYSTEM_BUCKET, Fault, FilesystemMode, VolumeError
 
@@ -50,8 +50,8 @@ class _Format(msgspec.Struct):
 
 
 def is_drive(path: Path) -> bool:
-    """Whether MinIO has formatted the folder."""
-    return os.path.lexists(path / _FORMAT_FILE)
+    """Whether MinIO has formatted the folder. Raises: OSError."""
+    return name_exists(path / _FORMAT_FILE)
 
 
 def is_filesystem_mode(path: Path) -> bool:

@@ -8,6 +8,8 @@ import pytest
 from sos.base.errors import EXIT_DISK, ConfigProblems, StartRefused
 from sos.base.timing.clock import SystemIds
 from sos.blob.disks.record import DiskRecord
+from sos.cli.minio.volumes import make_request
+from sos.cli.minio_variables import Variables
 from sos.cli.offline.drives import data_paths
 from sos.cli.target.directories import _intact_drive
 from sos.cli.trials.demo_setup import DEMO_STATE_FILE, preparing
@@ -18,9 +20,12 @@ from sos.config import restored_settings
 from sos.config.drive_paths import RECORD_NAME, STORE_NAME, has_store, store_of
 from sos.config.loader import load
 from sos.host.storage.disk import SystemDisk
+from sos.tools.movers.conversion.source import Source
 from sos.tools.movers.conversion.state import read_state
 from sos.tools.movers.importer.local_store import _is_converted
 from tests.support.faults.calls import damage_inodes
+
+MINIO_FORMAT = ".minio.sys/format.json"
 
 
 def create(root, name):
@@ -71,11 +76,20 @@ def test_unreadable_restrictions_are_not_lifted(tmp_path, monkeypatch):
         restored_settings.recorded_restrictions(str(tmp_path))
 
 
-@pytest.mark.parametrize("name", ["identity", ".sos/identity", ".sos-converted"])
+@pytest.mark.parametrize("name", ["identity", ".sos/identity", ".sos-converted", MINIO_FORMAT])
 def test_conversion_knows_that_a_fault_may_hide_a_store(tmp_path, monkeypatch, name):
     damage_inodes(monkeypatch, create(tmp_path, name))
 
     assert read_state(str(tmp_path)).has_disk_fault
+
+
+@pytest.mark.parametrize("is_converted", [False, True])
+def test_unreadable_format_of_minio_is_not_called_absent(tmp_path, monkeypatch, is_converted):
+    damage_inodes(monkeypatch, create(tmp_path, MINIO_FORMAT))
+    request = make_request([str(tmp_path)], (), Variables({}))
+
+    with pytest.raises(StartRefused, match="I/O errors"):
+        Source(request, is_converted=is_converted)
 
 
 def test_failing_directory_is_not_locked_or_enrolled(tmp_path, monkeypatch):

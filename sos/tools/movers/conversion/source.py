@@ -16,6 +16,7 @@ from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import SosError, StartRefused
 from sos.base.names.bucket_names import is_bucket_name
 from sos.config.minio_settings import MinioSettings
+from sos.host.storage.io_errors import refusing_unreadable
 from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume, is_drive
 from sos.net.address import Address
@@ -56,7 +57,7 @@ class Source:
         self._root_user = request.root_user
         self._variables = request.minio_variables
         self.drives = [Path(path) for path in request.sources]
-        formatted = list(filter(is_drive, self.drives))
+        formatted = _formatted(self.drives)
         if not formatted:
             raise StartRefused(
                 f"{self.drives[0]} is no drive of MinIO, because it lacks "
@@ -75,6 +76,22 @@ class Source:
         """Return the identities and some buckets, with or without their objects."""
         tree = _Selection(self.tree, self.files, buckets, has_objects=has_objects)
         return _SurveyedStore(tree, self.drives, self._root_user, self._variables)
+
+
+def _formatted(drives: Sequence[Path]) -> list[Path]:
+    """Return MinIO's drives. A failing drive counts as lost, unless no other drive remains."""
+    found = []
+    failure = None
+    for drive in drives:
+        try:
+            with refusing_unreadable(str(drive)):
+                if is_drive(drive):
+                    found.append(drive)
+        except StartRefused as error:
+            failure = error
+    if failure and not found:
+        raise failure
+    return found
 
 
 def effective_settings(request: Request) -> MinioSettings:

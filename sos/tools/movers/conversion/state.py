@@ -29,6 +29,7 @@ from sos.host.filesystem import files, lookup
 from sos.host.storage.atomic_file import decode_document, encode_document, write_file
 from sos.host.storage.disk import SystemDisk
 from sos.host.storage.io_errors import is_disk_fault
+from sos.minio.volume.drives import is_drive
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.node.drives.files import Inspector, read_record
 
@@ -113,6 +114,7 @@ def read_state(volume: str) -> DriveState:
         has_own_store = has_store(volume)
         has_inner_store = has_store(store)
         is_elsewhere = lookup.name_exists(os.path.join(volume, CONVERTED_ELSEWHERE))
+        is_drive(Path(volume))  # A fault here would make MinIO's drive look empty.
     except OSError as error:
         if not is_disk_fault(error):
             raise

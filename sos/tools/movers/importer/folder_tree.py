@@ -118,9 +118,9 @@ class FolderTree:
 
     def walk(self, bucket: str, prefix: str = "") -> Iterator[LocalVersion | Unlisted]:
         path = self._path(bucket, prefix)
-        if not self._is_minio and is_drive(self._root / path):
-            raise SosError(_MINIO_DRIVE)
         with _explained(), folder_below(self._root, path) as folder:
+            if not self._is_minio and is_drive(self._root / path):
+                raise SosError(_MINIO_DRIVE)
             is_empty = True
             with os.scandir(folder) as entries:
                 for entry in entries:
