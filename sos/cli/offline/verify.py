@@ -13,7 +13,7 @@ from rich.console import Console
 from sos.base.errors import EXIT_USAGE
 from sos.cli.live_display import LiveLine
 from sos.cli.options import UserPath, fail
-from sos.config.drive_paths import expand_paths, store_of
+from sos.config.drive_paths import expand_paths, store_or_failed_drive
 from sos.tools.checkers.verify.directory import NotVerifiable, VerifyReport, verify_directory
 from sos.tools.checkers.verify.findings import Finding, Progress
 from sos.tools.checkers.verify.supply import count_unavailable
@@ -39,7 +39,8 @@ def verify(directories: tuple[str, ...], as_json: bool) -> None:
     supply some blobs alone, as with erasure coding. Several directories or drives of one store,
     such as '/mnt/d{1...4}', are counted together.
     """
-    paths = list(dict.fromkeys(store_of(str(Path(path))) for path in expand_paths(directories)))
+    given = (str(Path(path)) for path in expand_paths(directories))
+    paths = list(dict.fromkeys(map(store_or_failed_drive, given)))
     console = Console(stderr=as_json, width=None if Console().is_terminal else 140)
 
     def say(text: str) -> None:

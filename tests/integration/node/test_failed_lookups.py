@@ -1,11 +1,13 @@
 """A disk error in the lookup of a node's file is reported as such, never as the file's absence."""
 
+import json
 import os
+import subprocess
 
 import pytest
 
 from sos.base.errors import EXIT_DISK
-from sos.config.drive_paths import UNFINISHED_CONVERSION
+from sos.config.drive_paths import RECORD_NAME, STORE_NAME, UNFINISHED_CONVERSION
 from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import MIB, check_all, content, make_bucket, put_ok
@@ -90,6 +92,26 @@ def test_verify_names_the_disk_error(stopped, name):
     assert "Input/output error" in done.stdout + done.stderr
     assert "missing" not in done.stdout
     assert "Traceback" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("name", "code"), [("identity", 1), (RECORD_NAME, 1), (STORE_NAME, 2), ("", 2)]
+)
+def test_verify_reports_a_failing_drive_and_checks_the_others(stopped, tmp_path, name, code):
+    (node,) = stopped.nodes
+    failing = tmp_path / "failing"
+    if name == STORE_NAME:
+        (failing / name).mkdir(parents=True)
+    else:
+        subprocess.run(["cp", "-a", node.data, failing], check=True)
+    prefix = with_damaged_inodes(failing / name)
+
+    done = run_sos("verify", "--json", str(failing), str(node.data), prefix=prefix)
+
+    assert done.returncode == code, done.stderr
+    first, second = json.loads(done.stdout)["directories"]
+    assert "Input/output error" in str(first)
+    assert second["clean"]
 
 
 def test_commands_name_the_error_of_a_damaged_inode(stopped):

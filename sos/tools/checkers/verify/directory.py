@@ -35,9 +35,12 @@ from sos.cluster.bootstrap.identity import (
     read_identity,
     unfinished_restore_message,
 )
+from sos.config.drive_paths import RECORD_NAME, is_drive, store_of
 from sos.host.filesystem import files, lookup
 from sos.host.process.child import child_command
 from sos.host.process.signals import is_crash, is_killed
+from sos.host.storage.io_errors import is_disk_fault
+from sos.node.drives.files import read_record
 from sos.node.supervision.disk_errors import inaccessible_path
 from sos.raft.log.journal import FileJournal, open_journal
 from sos.raft.snapshot import detached_message, will_attach
@@ -80,14 +83,15 @@ def verify_directory(
     on_finding: OnFinding = lambda _: None,
 ) -> VerifyReport:
     """Verify everything in the data directory of a stopped node. Raises: NotVerifiable."""
-    with _locked(path):
-        try:
-            if (closed := inaccessible_path(path, os.R_OK)) is not None:
-                raise _permission_error(closed)
+    try:
+        with _locked(path):
+            _check_permissions(path)
             return _Verification(path, on_progress, on_finding).run()
-        except (NewerFormat, OSError, MemoryError) as error:
-            _raise_unless_damage(error)
-            raise
+    except (NewerFormat, OSError, MemoryError) as error:
+        _raise_unless_damage(error)
+        if is_disk_fault(error):
+            raise NotVerifiable(f"{path} cannot be read: {error}") from error
+        raise
 
 
 def _raise_unless_damage(error: BaseException) -> None:
@@ -96,6 +100,15 @@ def _raise_unless_damage(error: BaseException) -> None:
         raise NotVerifiable(str(error)) from error
     if is_shortage(error):
         raise NotVerifiable(shortage_message(error)) from error
+
+
+def _check_permissions(path: Path) -> None:
+    try:
+        if (closed := inaccessible_path(path, os.R_OK)) is not None:
+            raise _permission_error(closed)
+    except OSError as error:
+        if not is_disk_fault(error):  # The check of the failing part reports a fault as damage.
+            raise
 
 
 def _permission_error(path: str | Path) -> NotVerifiable:
@@ -107,7 +120,7 @@ def _locked(path: Path) -> Iterator[None]:
     """Hold the directory's lock through a read-only descriptor, so that no node can start."""
     if not lookup.is_dir(path):
         raise NotVerifiable(f"{path}: no such directory")
-    if os.path.lexists(path / RESTORING_NAME):
+    if lookup.name_exists(path / RESTORING_NAME):
         raise NotVerifiable(unfinished_restore_message(str(path)))
     try:
         descriptor = files.open_for_lock(path / LOCK_NAME)
@@ -117,7 +130,8 @@ def _locked(path: Path) -> Iterator[None]:
         raise NotVerifiable(f"{path} cannot be read: {error.strerror}") from error
     # A backup may omit the lock file. A starting node creates it before anything else.
     if descriptor is None:
-        if not os.path.lexists(path / IDENTITY_NAME):
+        if not lookup.name_exists(path / IDENTITY_NAME):
+            store_of(str(path))  # This raises if a disk fault hides a converted volume's store.
             raise NotVerifiable(f"{path} is not a data directory: it has no identity")
         yield
         if os.path.lexists(path / LOCK_NAME):
@@ -162,6 +176,9 @@ class _Verification:
             self._quarantined(disk)
         with self._reading(BOOTS_NAME):
             self._boots()
+        with self._reading(RECORD_NAME):
+            if is_drive(str(self._path)) and read_record(str(self._path)) is None:
+                self._damage("identity", RECORD_NAME, "fails its checks")
         journal = self._journal(identity)
         try:
             self._catalog(identity, journal)
