@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from sos.base.limits import OBJECT_BYTES_MAX
 
 AMPLE_BYTES: Final = OBJECT_BYTES_MAX * 3 // 2  # Room for the largest blob and its fragment.
+ROOM_BITS: Final = 8  # Room is rounded up by under 1%, so that an idle member's report is steady.
 
 
 class Purpose(StrEnum):

@@ -11,7 +11,7 @@ from math import inf
 from typing import Final
 
 from sos.base.errors import is_shortage
-from sos.base.free_space import AMPLE_BYTES, UploadRoom
+from sos.base.free_space import AMPLE_BYTES, ROOM_BITS, UploadRoom
 from sos.base.timing.clock import Clock
 from sos.config.disk_sizes import DiskSizes
 from sos.host.filesystem import files
@@ -24,7 +24,6 @@ from sos.host.storage.volumes import volume_of
 _RELEASE_FACTOR: Final = 1.25
 _RELEASE_S: Final = 10.0
 _TIGHT_FACTOR: Final = 2.0
-_ROOM_BITS: Final = 8  # Room is rounded up by under 1%, so that an idle member's report is steady.
 _NEARLY_FULL_SHARE: Final = 0.25
 
 
@@ -116,7 +115,7 @@ class DiskSpaceMonitor:
         room_bytes = max(disk.room_bytes for disk in disks)
         if room_bytes >= AMPLE_BYTES:
             return None
-        step_bytes = 1 << max(room_bytes.bit_length() - _ROOM_BITS, 0)
+        step_bytes = 1 << max(room_bytes.bit_length() - ROOM_BITS, 0)
         return UploadRoom(
             room_bytes=room_bytes + -room_bytes % step_bytes,
             reserve_bytes=max(disk.reserve_bytes for disk in disks),

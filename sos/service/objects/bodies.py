@@ -28,7 +28,7 @@ from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, NodeId
 from sos.catalog.schema.results import Rejection
 from sos.service.objects.server_side_copy import one_piece
-from sos.service.objects.upload_space import NewBlob, UploadSpace
+from sos.service.objects.upload_space import NewBlob, UploadSpace, does_not_fit
 from sos.service.replicas.placed_writer import PlacedWriter, as_bytes
 from sos.service.replicas.write_window import WriteWindow
 from sos.shared.redundancy import Scheme
@@ -286,8 +286,10 @@ class BodyStore:
             )
         try:
             return StagedBlob(self, await self._window.run(write, chunks), upload.digests())
-        except StorageFull, NoMajority:  # A full member can also look unreachable.
+        except (StorageFull, NoMajority) as error:  # A full member can also look unreachable.
             self.space.note_refusal(new)
+            if size_bytes and isinstance(error, StorageFull) and self.space.report():
+                raise does_not_fit(size_bytes) from error
             raise
 
     def _are_disks_slow(self) -> bool:

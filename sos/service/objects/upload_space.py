@@ -21,13 +21,17 @@ if TYPE_CHECKING:
     from sos.shared.redundancy import Scheme
 
 _REPORT_DELAY_S: Final = 5.0  # A disk can refuse a body before its member has reported its space.
-_MARGIN: Final = 1.03  # Members round their room up, and a file is larger than its body.
+_MARGIN: Final = 1.03  # A file is larger than its body.
 
 
 class NewBlob(NamedTuple):
     blob: BlobId
     size_bytes: int | None
     scheme: Scheme | None
+
+
+def does_not_fit(size_bytes: int) -> BodyDoesNotFit:
+    return BodyDoesNotFit(f"too few disks have room for {format_bytes(size_bytes)}")
 
 
 class UploadSpace:
@@ -42,7 +46,7 @@ class UploadSpace:
         """Raise BodyDoesNotFit if the blob fits neither as replicas nor as fragments."""
         if new.size_bytes and not self._fits(new, new.size_bytes):
             self.note_refusal(new)
-            raise BodyDoesNotFit(f"too few disks have room for {format_bytes(new.size_bytes)}")
+            raise does_not_fit(new.size_bytes)
 
     def note_refusal(self, new: NewBlob) -> None:
         self._refused = new, asyncio.get_running_loop().time()

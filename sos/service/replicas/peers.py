@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from sos.base.free_space import ROOM_BITS
 from sos.base.limits import SMALL_BLOB_BYTES_MAX
 from sos.base.names.node_id import name_of
 from sos.blob.location import Fragment, Location, Stripe
@@ -102,15 +103,19 @@ class MemberAddresses:
         return self.unreachable().union(self._link.state.without_room)
 
     def without_room_for(self, size_bytes: int, *, only_nearly_full: bool = False) -> set[NodeId]:
-        """Return the members whose disks would refuse a file of this size from an upload."""
+        """Return the members whose disks would refuse a file of this size from an upload.
+
+        ``only_nearly_full`` is for explaining a refusal, so it also undoes the room's rounding.
+        """
         state = self._link.state
         if size_bytes <= SMALL_BLOB_BYTES_MAX:  # A group commit needs only some room.
             size_bytes = 0
         admits = state.encoding_room.admits
+        share = 1 - 2 / (1 << ROOM_BITS) if only_nearly_full else 1
         return {
             node
             for node, (room_bytes, reserve_bytes, is_nearly_full) in state.rooms
-            if not admits(room_bytes, reserve_bytes, size_bytes, size_bytes)
+            if not admits(int(room_bytes * share), reserve_bytes, size_bytes, size_bytes)
             and (is_nearly_full or not only_nearly_full)
         }
 

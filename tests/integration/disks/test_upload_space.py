@@ -11,7 +11,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
 
-from sos.base.limits import GIB
+from sos.base.limits import GIB, KIB
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
 from tests.support.cluster.objects import (
     BUCKET,
@@ -123,6 +123,14 @@ def test_store_that_uploads_have_filled_is_degraded_until_space_is_freed(node):
     until(lambda: health(node) == "healthy", "the store is healthy", 60)
     assert run(node, "doctor").exit_code == 0
     assert metric(node, "sos_uploads_lack_space") == 0
+
+
+def test_body_that_only_the_disk_refuses_gets_the_same_answer(node):
+    leave_room(node, 8 * MIB - 16 * KIB)  # The node reports this as 8 MiB.
+    until(lambda: first_answer(node, 9 * MIB) == REFUSAL, "the room is reported", 20)
+
+    with pytest.raises(ClientError, match="does not fit"):
+        s3_client(node).put_object(Bucket=BUCKET, Key="key", Body=bytes(8 * MIB))
 
 
 def test_cluster_refuses_only_what_fits_neither_as_replicas_nor_as_fragments(tmp_path):
