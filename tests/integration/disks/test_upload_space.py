@@ -142,7 +142,7 @@ def test_cluster_refuses_only_what_fits_neither_as_replicas_nor_as_fragments(tmp
         leave_room(follower, 11 * MIB)
         until(lambda: put(follower, "quorum", body) == 200, "two members are a quorum", 20)
         delete_ok(follower, "quorum")
-        until(lambda: follower.status()["blobs"] == 0, "the blob is deleted", 30)
+        until(lambda: not any(tmp_path.glob("*/blobs/??/*")), "the files are deleted", 30)
 
         leave_room(third, 11 * MIB)
         until(lambda: first_answer(follower, len(body)) == REFUSAL, "no quorum has room", 20)
