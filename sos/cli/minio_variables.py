@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import sys
-import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -18,6 +16,7 @@ from sos.config.secret_text import without_keys
 from sos.config.service_variables import is_service_variable
 from sos.host.filesystem.lookup import visible_mode
 from sos.host.filesystem.user_files import read_file
+from sos.host.platform import reload_time_zone
 
 _SECRETS_DIRECTORY: Final = "/run/secrets"
 # What replaces a variable that is ignored with a warning.
@@ -75,8 +74,7 @@ class Variables:
 
         hidden = secret_variables(self._from_file)
         os.environ |= {name: text for name, text in self._from_file.items() if name not in hidden}
-        if sys.platform != "win32":
-            time.tzset()
+        reload_time_zone()
 
     def add_defaults(self, defaults: Mapping[str, str]) -> None:
         """Add values that count as variables, unless those are set."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 
 from sos.base.errors import StartRefused
 
@@ -33,3 +34,9 @@ def require_linux(what: str) -> None:
 def kill_leaks_semaphores() -> bool:
     """Whether LMDB locks with named semaphores, which outlive a killed process."""
     return sys.platform == "darwin"
+
+
+def reload_time_zone() -> None:
+    """Apply a changed ``TZ`` to this process. Windows reads the variable only at the start."""
+    if sys.platform != "win32":
+        time.tzset()
