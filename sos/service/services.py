@@ -13,8 +13,9 @@ from sos.service.encryption.keys import DataKeys
 from sos.service.encryption.streams import BodyEncryption
 from sos.service.feed.changes import ChangeService
 from sos.service.ingest.versions import IngestService
-from sos.service.objects.bodies import BodyStore, Encoder
+from sos.service.objects.bodies import BodyStore
 from sos.service.objects.copying import CopyService
+from sos.service.objects.encoder import Encoder
 from sos.service.objects.long_reads import LongReads
 from sos.service.objects.multipart import UploadService
 from sos.service.objects.reader import ObjectReader

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.erasure.streaming import StreamingEncoder
-    from sos.service.objects.bodies import Replicate
+    from sos.service.objects.encoder import Replicate
     from sos.service.replicas.peers import MemberAddresses
     from sos.shared.redundancy import Scheme
 

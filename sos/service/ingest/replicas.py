@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
     from sos.catalog.store.views import View
     from sos.service.catalog_access.client import CatalogClient
-    from sos.service.objects.bodies import Encoder
+    from sos.service.objects.encoder import Encoder
     from sos.service.replicas.missing_blobs import MissingBlobs
     from sos.service.replicas.peers import MemberAddresses
     from sos.service.replicas.placed_writer import PlacedWriter

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 from sos.base.disk_health import DEADLINE_WAIT_S
 from sos.base.errors import (
@@ -25,16 +25,15 @@ from sos.base.errors import (
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.blob.ids import BlobIds
 from sos.catalog.rules.placement import placement_policy
-from sos.catalog.schema.model import BlobBody, BlobId, InlineBody, NodeId
+from sos.catalog.schema.model import BlobBody, BlobId, InlineBody
 from sos.catalog.schema.results import Rejection
 from sos.service.objects.server_side_copy import one_piece
 from sos.service.objects.upload_space import NewBlob, UploadSpace, does_not_fit
 from sos.service.replicas.placed_writer import PlacedWriter, as_bytes
 from sos.service.replicas.write_window import WriteWindow
-from sos.shared.redundancy import Scheme
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
+    from collections.abc import AsyncIterator, Awaitable
 
     from sos.base.timing.clock import IdSource
     from sos.blob.fanout import WrittenBlob
@@ -46,42 +45,14 @@ if TYPE_CHECKING:
     from sos.link.client import CoreLink
     from sos.service.catalog_access.invocations import Attempt
     from sos.service.catalog_access.session import CatalogSession
+    from sos.service.objects.encoder import Buffer, Encoder, Replicate
     from sos.service.objects.requests import UploadBody, UploadDigests
     from sos.service.replicas.peers import MemberAddresses
-
-    Buffer = bytes | memoryview
-    Replicate = Callable[[AsyncIterator[Buffer]], Awaitable[WrittenBlob]]
 
 # The rejections after which the blob is not dropped. After HOLDERS_TOO_FEW, the retry copies its
 # bytes. After BLOB_ALREADY_NAMED, an object may reference it.
 _KEEP_BLOB: Final = frozenset({Rejection.HOLDERS_TOO_FEW, Rejection.BLOB_ALREADY_NAMED})
 _ATTEMPTS_MAX: Final = 4  # The members or the policy rarely change twice during one write.
-
-
-class Encoder(Protocol):
-    """Erasure-codes bodies on arrival."""
-
-    def scheme_for(self, bucket: str) -> Scheme | None:
-        """Return the scheme for a new body in ``bucket``, or None if it gets replicas."""
-
-    def part_bytes(self, bucket: str) -> int | None:
-        """Return a size at which parts in ``bucket`` can be encoded, if there is one."""
-
-    def can_encode(self, blob: BlobId, size_bytes: int, scheme: Scheme, full: set[NodeId]) -> bool:
-        """Return whether ``write`` would try fragments, if the members ``full`` take none."""
-
-    def count_commit(self, *, is_listed: bool) -> None:
-        """Count a body whose fragments the catalog has listed or refused."""
-
-    async def write(
-        self,
-        blob: BlobId,
-        chunks: AsyncIterator[Buffer],
-        size_bytes: int | None,
-        scheme: Scheme,
-        replicate: Replicate,
-    ) -> WrittenBlob:
-        """Make all fragments durable, or else pass the bytes on. Raises: as ``replicate``."""
 
 
 class StagedInline:

@@ -16,7 +16,7 @@ from sos.base.text.units import format_bytes
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BlobId
-    from sos.service.objects.bodies import Encoder
+    from sos.service.objects.encoder import Encoder
     from sos.service.replicas.peers import MemberAddresses
     from sos.shared.redundancy import Scheme
 
