@@ -2,7 +2,7 @@
 
     python3 scripts/check.py               lint, types, docs, and fixed tests of every feature
     python3 scripts/check.py --full        also all unit and upgrade tests, a fault test for each
-                                           feature, and a twelfth of all other tests
+                                           feature, and a twentieth of all other tests
     python3 scripts/check.py --all         everything, with fresh seeds; run it again to resume
     python3 scripts/check.py --all sim     only this part of a check; --list names the parts
     python3 scripts/check.py tests/unit/raft tests/sim/test_nodes.py::NAME     only these tests

@@ -14,7 +14,7 @@ from tests.support.check.cpu_times import CpuTimes
 from tests.support.check.selection import ROOT, Selection, select
 from tests.support.faults import points
 
-SHARES: Final = 12
+SHARES: Final = 20
 # These layers install large programs, such as Wine, Docker and PostgreSQL, so they are in no share.
 ONLY_IN_ALL: Final = ("tests/applications/", "tests/deployed/", "tests/emulated/")
 # These limits are in the seconds of the machine that recorded the times.

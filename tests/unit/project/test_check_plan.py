@@ -14,7 +14,7 @@ from tests.support.check.selection import ROOT, Selection, select
 
 RECORDED = CpuTimes.read()
 OUTDATED = CpuTimes({file: FileTimes(1.0, {"test_renamed": 500.0}) for file in RECORDED.by_file})
-SHARES = range(1, 13)
+SHARES = range(1, 21)
 with_any_times = pytest.mark.parametrize(
     "times", [RECORDED, OUTDATED, CpuTimes({})], ids=["recorded", "outdated", "missing"]
 )
