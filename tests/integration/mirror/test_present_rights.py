@@ -104,6 +104,7 @@ def test_source_that_refused_the_mirror_for_long_fails_strict_also_once_it_is_lo
     follow(sites, BUCKET, key=key)
     (user,) = run_json(source, "user", "list")
     succeed(source, "user", "disable", user["UserName"])
+    put(sites, BUCKET, "later")  # This ends the mirror's long poll, which may have begun before.
     sites.target.wait(lambda: rows(sites, "list")[0]["error"], "the source refuses the key")
     assert "does not accept the access key" in differences(sites, *DRY_RUN, exit_code=1)[NOTE]
 

@@ -111,8 +111,9 @@ def test_identities_history_and_fragments_survive_a_rolling_upgrade(tmp_path, ol
         stop_and_verify(cluster)
 
 
-def may_stop(node):
-    return run(node, "member", "may-stop", node.name).exit_code == 0
+def may_stop(node, data):
+    words = ("member", "may-stop", node.name, "--data", data)
+    return run_sos(REPOSITORY, *words, *backups.admin(node)).returncode == 0
 
 
 def test_drives_open_without_one_drive_and_rebuild_it(tmp_path, old):
@@ -135,7 +136,7 @@ def test_drives_open_without_one_drive_and_rebuild_it(tmp_path, old):
         s3.create_bucket(Bucket="later")
         later = write_state(s3, "later", "upgraded")
         wait_encoded(drives, "2+1")
-        until(lambda: may_stop(drives.nodes[1]), "the first drive is rebuilt", WAIT_S)
+        until(lambda: may_stop(drives.nodes[1], second), "the first drive is rebuilt", WAIT_S)
 
     shutil.rmtree(second)
     with running_drives(machine, REPOSITORY, ready=2):

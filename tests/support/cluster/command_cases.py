@@ -31,6 +31,7 @@ bucket quota {name}
 bucket show {name}
 bucket versioning show {name}
 bucket website {name}
+cluster accept-clock --dry-run
 cluster set erasure off --dry-run
 cluster set replicas all --dry-run
 cluster show

@@ -207,9 +207,9 @@ MUTANTS: Final = (
         promises=("P2", "P6", "P8", "P15"),
         edits=[
             Edit(
-                "BucketService.list_keys",
-                "await session.read(ANY_query)",
-                "session.peek(ANY_query)",
+                "CatalogClient.read_in_slices",
+                "await self.read(ANY_query)",
+                "self.peek(ANY_query)",
             )
         ],
         tests={
@@ -797,7 +797,7 @@ MUTANTS: Final = (
         name="M49",
         bug="A listing continues inside a common prefix that it already returned.",
         promises=("P6",),
-        edits=[Edit("list_keys", "successor(last)", r'last + b"\x00"', uses="successor")],
+        edits=[Edit("scan_keys", "successor(last)", r'last + b"\x00"', uses="successor")],
         tests={
             "property": [
                 "test_page_matches_the_reference_listing",
@@ -814,14 +814,14 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "BucketService.list_keys",
-                "return await session.read(query)",
+                "return await _list(session, access_key, bucket, scan, inspect)",
                 """
-                whole, limit = limit, limit // 2
-                one = await session.read(query)
+                first = partial(scan, limit=limit // 2)
+                one = await _list(session, access_key, bucket, first, inspect)
                 if isinstance(one, Rejection) or not one.truncated or one.last is None:
                     return one
-                after, limit = one.last, whole - limit
-                two = await session.read(query)
+                second = partial(scan, after=one.last, limit=limit - limit // 2, is_inside=False)
+                two = await _list(session, access_key, bucket, second, inspect)
                 if isinstance(two, Rejection):
                     return two
                 return type(one)(
@@ -1989,7 +1989,7 @@ MUTANTS: Final = (
         name="M180",
         bug="A jump of years is accepted by waiting.",
         promises=("P44",),
-        edits=[Edit("_needed_ms", "jump.size_ms <= JUMP_MS_MAX + _set_back_ms(time)", "True")],
+        edits=[Edit("_needed_ms", "_is_far_ahead(time, jump)", "False")],
         tests={"unit": ["test_jump_of_over_90_days_needs_ntp_or_the_operator"]},
     ),
     # Copies

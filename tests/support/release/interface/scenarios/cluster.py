@@ -24,10 +24,11 @@ SIGNED_ROUTES = (
     ("POST /member", {}),
     ("POST /member", {"action": "remove", "name": "unknown"}),
 )
+_TOKEN = "the-admin-token-of-this-scenario"
 
 
 def run(observer):
-    with Cluster(observer.directory) as cluster:
+    with Cluster(observer.directory, environment={"SOS_ADMIN_TOKEN": _TOKEN}) as cluster:
         _form(Operator(observer, cluster, cluster.nodes[0]))
         leader = Operator(observer, cluster, cluster.leader())
         follower, last = (node for node in cluster.nodes if node is not leader.node)
@@ -120,7 +121,8 @@ def _monitor(admin):
 
 
 def _may_stop(admin, case):
-    reply = signed_request(admin.node, f"GET /may-stop/{admin.node.name}", {})
+    headers = {"authorization": f"Bearer {_TOKEN}"}
+    reply = request(admin.node, f"GET /may-stop/{admin.node.name}", headers=headers)
     admin.observer.record_reply("GET /may-stop/NAME", case, reply)
 
 
