@@ -73,7 +73,7 @@ _STORE_KINDS = {
     "fixtures": ("sos", "commit"),
     "commands": ("sos", "commit"),
     "listing": ("sos", "sos-no-tls", "commit", "minio", "garage", "seaweedfs"),
-    "markers": ("sos", "sos-single-process", "commit", "minio"),
+    "markers": ("sos", "sos-single-process", "commit"),
     "large_ranges": ("sos", "commit"),
     "tenants": ("sos", "commit"),
     "website": ("sos", "sos-single-process", "commit", "garage"),

@@ -196,7 +196,8 @@ def test_encrypted_and_compressed_objects_stay_and_move_through_minio(tmp_path):
     server = Server(tmp_path, [data])
     assert server.refusal(**KMS).count("`sos import --from URL`") == 2
     with server.serving("--accept-loss", **KMS) as s3:
-        assert keys(s3) == ["cat", "cat", "notes.txt"]
+        assert keys(s3) == ["cat", "cat", "notes.txt", "notes.txt"]
+        assert "Contents" not in s3.list_objects_v2(Bucket="photos", Prefix="notes.txt")
         assert sos("minio", "cleanup", data).returncode == 0
     assert sorted(os.listdir(data / "photos")) == ["notes.txt", "secret.txt"]
     server.drives = [new := tmp_path / "new"]
