@@ -1,7 +1,5 @@
 """The parts of `check.py`: the static checks and the test layers."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 from enum import Enum, auto

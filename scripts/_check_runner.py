@@ -1,7 +1,5 @@
 """Runs the jobs of `check.py` side by side, and prints each output when its job ends."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Prints the summary of `check.py`, with a command that repeats each failure."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

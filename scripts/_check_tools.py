@@ -1,7 +1,5 @@
 """Installs the programs that the tests of `check.py` run, where the machine allows it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

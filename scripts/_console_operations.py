@@ -1,7 +1,5 @@
 """Generates the console's module of admin operations, with their request and reply types."""
 
-from __future__ import annotations
-
 import json
 import pkgutil
 import re

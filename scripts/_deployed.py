@@ -1,7 +1,5 @@
 """Installs and builds what tests/deployed runs. It starts no service."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import tempfile

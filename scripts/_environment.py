@@ -3,8 +3,6 @@
 All scripts share this module, so that any of them can be the first command on a fresh machine.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Reduces and measures a hypervisor's effect on timings. Uses only the standard library."""
 
-from __future__ import annotations
-
 import os
 import struct
 import sys

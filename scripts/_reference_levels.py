@@ -5,8 +5,6 @@ supported release lacks must appear here, and so must each field and enum member
 a command can carry. The table therefore cannot miss one.
 """
 
-from __future__ import annotations
-
 from _environment import fail
 
 from sos.base.features import (

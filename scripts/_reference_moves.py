@@ -1,7 +1,5 @@
 """Builds the tables of what each move carries, from the declarations of aspects and tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from sos.catalog.schema.all_tables import ALL_TABLES

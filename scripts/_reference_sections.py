@@ -3,8 +3,6 @@
 The output must not depend on the machine, the terminal or the environment.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

@@ -3,8 +3,6 @@
 Only a running node registers its metrics, and Python discards the docstrings of constants.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

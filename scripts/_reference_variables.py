@@ -3,8 +3,6 @@
 tests/unit/project/test_reference.py fails if the source names a variable that no page has.
 """
 
-from __future__ import annotations
-
 from sos.testing._shared_node import _CONFLICTING_VARIABLES
 
 _OPENID = (

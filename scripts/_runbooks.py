@@ -1,7 +1,5 @@
 """Turns the manual's runbooks into the JSON that the console's cluster page shows."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

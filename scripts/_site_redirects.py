@@ -3,8 +3,6 @@
 A server never sees the anchor of a link, so a script in the old page does the redirect.
 """
 
-from __future__ import annotations
-
 import json
 import posixpath
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ A series with a *bound* must stay within it in every sample. A series with an *a
 that grows by design, and must otherwise level off. See docs/reference/resources.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 

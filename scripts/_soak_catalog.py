@@ -1,7 +1,5 @@
 """Measures the catalogs of a running store for ``soak.py``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import closing

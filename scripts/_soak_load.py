@@ -1,7 +1,5 @@
 """The load of ``soak.py``. Its live data is bounded, so whatever grows is the store's doing."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

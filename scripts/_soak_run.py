@@ -1,7 +1,5 @@
 """The stages of ``soak.py``: set up, load, check each feature, and delete everything."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

@@ -1,7 +1,5 @@
 """Starts, operates and measures a store of ``soak.py``."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import subprocess

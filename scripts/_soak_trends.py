@@ -1,7 +1,5 @@
 """The pass rule of ``soak.py``: each series stays within its bound, or else levels off."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import fmean

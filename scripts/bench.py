@@ -1,7 +1,5 @@
 """Measure SOS on this machine. ``--help`` lists the scenarios, which are in ``benchmarks/``."""
 
-from __future__ import annotations
-
 import sys
 
 from _environment import run_inside

@@ -15,8 +15,6 @@ with 0 if every promise held. Otherwise it prints the violations and exits with 
 the options, and ``--list`` the faults. See docs/contributing/testing.md.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

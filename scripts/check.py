@@ -18,8 +18,6 @@ and named. The lint part needs npm, and fails if npm is missing and cannot be in
 On macOS and Windows it runs the portable checks and tests, and lists what it leaves out.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

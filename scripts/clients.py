@@ -16,8 +16,6 @@ Terraform must be on the PATH. A client that cannot be installed is reported wit
 scenario stops at its first failed check.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

@@ -8,8 +8,6 @@ its own Compose project and removes it afterwards. The exit code is 0 if, after 
 node returned all acknowledged writes and `sos doctor` passed.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -9,8 +9,6 @@
 The exit code is 1 if a promise was violated.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

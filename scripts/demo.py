@@ -7,8 +7,6 @@
 The script needs only Python 3.15+ and a package index. On macOS and Windows it starts one node.
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import hashlib

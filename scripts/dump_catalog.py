@@ -4,8 +4,6 @@ Secrets are omitted. Every row is verified. A corrupt row is printed with its er
 code is then 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -5,8 +5,6 @@ The last line shows the vote. The exit code is 1 if an entry, or data after the 
 parse. On a running node, that data can be a write in progress.
 """
 
-from __future__ import annotations
-
 import argparse
 import dataclasses
 import json

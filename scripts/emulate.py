@@ -13,8 +13,6 @@ Python 3.14, which is older than SOS requires. pip ignores that requirement ther
 in UTF-8 mode, as 3.15 does by default.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import platform

@@ -6,8 +6,6 @@ Example: scripts/fuzz.py --parser form --minutes 5
 With --keep, inputs that produce a new kind of result are added to tests/support/fuzz/corpus.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

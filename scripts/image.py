@@ -8,8 +8,6 @@ mmdebstrap and iproute2. It keeps the base and the layers in build/image; delete
 start afresh. Other arguments go to pytest.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shlex

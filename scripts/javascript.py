@@ -4,8 +4,6 @@
 Every file is checked unless `exempt.txt` there lists it. Do not add to that list.
 """
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import subprocess

@@ -8,8 +8,6 @@ throughout, and at the end every acknowledged write is read through every node. 
 if every request succeeded, possibly after retries.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -12,8 +12,6 @@ timeouts and unrelated crashes do not count. For a survivor, the output says whe
 reached the mutated code. The exit code is 1 if a mutant survives or no longer fits the code.
 """
 
-from __future__ import annotations
-
 import argparse
 import queue
 import random

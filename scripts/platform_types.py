@@ -7,8 +7,6 @@ To save time, mypy checks only the modules whose result can differ from that on 
 use the operating system or `sys.platform`, and those that import one of the latter.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import subprocess

@@ -8,8 +8,6 @@ The script also derives the console's admin operations, and its runbooks from
 docs/operating/runbooks.md.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Iterator

@@ -12,8 +12,6 @@ need micromamba. Each part replaces dist/PART, and leaves no files there if it f
 names what was skipped.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import platform

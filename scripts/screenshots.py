@@ -6,8 +6,6 @@
 The script needs the system's Chromium, which `scripts/check.py console` installs on Debian.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import random

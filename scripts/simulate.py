@@ -12,8 +12,6 @@ and ends with the counts of operations, choices, faults and events. With 500 or 
 pinned choice, it also fails if an expected event never occurred.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -11,8 +11,6 @@ calculated bound. The script needs Linux and about 5 GiB in TMPDIR.
 The exit code is 0 if every check passed, 1 if one failed, and 3 if the run was too short to judge.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -31,8 +31,6 @@ packages that share a number do not import each other. ``lint-imports`` enforces
  1  ``base``     Errors, limits, clocks, logs and metrics.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 __version__: Final = "0.10.0"

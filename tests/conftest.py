@@ -1,7 +1,5 @@
 """Settings, hooks and fixtures for every test run."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

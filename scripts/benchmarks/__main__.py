@@ -9,8 +9,6 @@ All nodes and the client share this machine's cores and one disk.
 """
 
 # Only the standard library is imported here, because the environment may not exist yet.
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -4,8 +4,6 @@ A backup covers a whole cluster, so each data set gets three new nodes. Times ar
 commands, including their start. The timed backups are encrypted and synced; rclone does neither.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """The ``capacity`` scenario: six nodes with three replicas, then a join, then a loss."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

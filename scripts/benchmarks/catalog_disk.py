@@ -5,8 +5,6 @@ has empty objects, among which the clients write and read objects of 100 KiB. A 
 with an empty page cache. It is short, so the catalog acts like one that exceeds memory.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from contextlib import closing

@@ -4,8 +4,6 @@ Rates span four orders of magnitude, so a bar shows a store's share of the best 
 The image has its own background, because a page's theme can differ from the browser's color scheme.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from html import escape
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Each build runs its own commands, from compiled bytecode, against its own node.
 """
 
-from __future__ import annotations
-
 import resource
 import sys
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Prints the number of blobs, and by how many MiB the process grew at most.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -3,8 +3,6 @@
 Both times begin with the start of a new node, and end when it serves all objects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -4,8 +4,6 @@ An ``xl.meta`` holds a small body but not its key, so a link to it is another ob
 are in one folder, which is the worst case for the walk.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Final

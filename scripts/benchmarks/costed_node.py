@@ -1,7 +1,5 @@
 """Sends requests to a single node, and records the CPU time that its processes spend on them."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

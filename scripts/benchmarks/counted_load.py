@@ -1,7 +1,5 @@
 """Sends a fixed number of requests to a test cluster, and measures their cost."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -5,8 +5,6 @@ encoding, which begins at the same age. The time of the PUTs alone is also shown
 encrypted, because the memory of the key derivation would hide any growth.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -4,8 +4,6 @@ The status counts encoded blobs with a delay. It therefore only confirms the enc
 comes from the files.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -4,8 +4,6 @@ Each mode has its own three nodes. The modes take turns at each load, in a rotat
 change in the machine's speed affects all of them alike. Each cost is computed within one round.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import ExitStack

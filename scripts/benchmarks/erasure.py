@@ -3,8 +3,6 @@
 The stores of one layout run side by side, and take turns at each load in every round.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import time

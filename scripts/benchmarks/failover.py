@@ -3,8 +3,6 @@
 A killed process closes its connections. A frozen one is silent, like a machine without power.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import time

@@ -1,7 +1,5 @@
 """What a scenario is given, and where it records its results."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

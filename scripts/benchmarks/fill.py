@@ -1,7 +1,5 @@
 """Fills a bucket of a stopped node with objects, at a few microseconds for each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace

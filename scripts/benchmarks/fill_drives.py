@@ -6,8 +6,6 @@ Unlike a store that grew over years, the result has orderly inodes, an empty jou
 of recent requests.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Adds one erasure-coded multipart object of zeros to stopped drives, in sparse files."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import time

@@ -1,7 +1,5 @@
 """Runs a store of four filled drives, which a later run can start again."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

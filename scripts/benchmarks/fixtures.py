@@ -1,7 +1,5 @@
 """The ``fixtures`` scenario: the start of the first and the second test cluster of a process."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 from typing import Final

@@ -5,8 +5,6 @@ node, and the nodes take turns, so that all see the same machine load. Requests 
 places in the bucket. Even the "empty" bucket has one page of keys, for GET and LIST to read.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

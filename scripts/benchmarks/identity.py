@@ -5,8 +5,6 @@ the cheapest GET, so authorization has its largest share there. The credentials 
 a rotating order, and each ratio is computed within one round.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ All stores are observed in the same windows. No request goes to an admin port, b
 one loads the admin server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -4,8 +4,6 @@ Both releases' commands write to a new node of this checkout. With a single node
 its largest share of the time. The source for the memory figures is SOS, which is filled fastest.
 """
 
-from __future__ import annotations
-
 import asyncio
 import compileall
 import random

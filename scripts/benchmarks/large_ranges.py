@@ -3,8 +3,6 @@
 Each request reads 1,000 bytes and disconnects. A video player asks for an open range, to the end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import closing, suppress

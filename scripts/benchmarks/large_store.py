@@ -4,8 +4,6 @@ Loads run in the order of ``walks.LOADS``. From ``expiry`` on they change the st
 ``--filled-dir`` then does not keep it.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Starts the nodes of SOS, MinIO, Garage or SeaweedFS. Each launcher raises StartFailed."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import re

@@ -1,7 +1,5 @@
 """Runs the stores of a comparison side by side, in a private network namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import tempfile

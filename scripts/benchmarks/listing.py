@@ -1,7 +1,5 @@
 """The ``listing`` scenario: one connection to one node requests a page of 1,000 keys."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import closing

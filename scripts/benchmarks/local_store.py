@@ -1,7 +1,5 @@
 """The processes of a store on this machine."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import secrets

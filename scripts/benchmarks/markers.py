@@ -3,8 +3,6 @@
 A second connection reads that key meanwhile, which shows whether the listing delays other requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -4,8 +4,6 @@ Each release has five nodes with ``replicas 3``, so two reads in five need a pee
 turns at each load, without and with SSE-S3, and each ratio is computed within one round.
 """
 
-from __future__ import annotations
-
 import compileall
 import os
 from contextlib import ExitStack

@@ -4,8 +4,6 @@ Each site is one node. A proxy in this process adds 100 ms to each round trip to
 the mirror and for rclone alike. It models neither TCP's handshake and slow start nor packet loss.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -4,8 +4,6 @@ boto3 sends up to ten parts of 8 MiB at a time to one node. Over HTTP, each part
 SHA-256 and a CRC32, which the node verifies. The client computes them on the same cores.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Moves this process into a network namespace, so that no store can reach another machine."""
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

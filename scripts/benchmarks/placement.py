@@ -4,8 +4,6 @@ Targets come from the product's placement function. The catalog's cost for each 
 applying real commands, and then extrapolated. No node runs, and no blob is copied.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ Three nodes of this checkout and three of the last release take short turns. The
 includes its share of the writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -3,8 +3,6 @@
 The CPU time that the same processes use while idle is subtracted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import compileall
 import os

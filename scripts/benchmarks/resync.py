@@ -4,8 +4,6 @@ The client load does not saturate the machine. Each connection alternates 4 KiB 
 every ``_EVERY_S``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

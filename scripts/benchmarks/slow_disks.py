@@ -5,8 +5,6 @@ model's service time, so it depends little on this machine. SOS has its default 
 2+1 on four drives and three replicas on three nodes. MinIO has one parity drive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

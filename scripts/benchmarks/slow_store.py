@@ -1,7 +1,5 @@
 """Runs a store with a modelled hard disk for each drive or node."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 from collections import Counter

@@ -5,8 +5,6 @@ and its baseline take turns in a rotating order, and each ratio is computed with
 time is that of all the node's processes. ``--scale 0.1`` gives 10,000 and 100,000 objects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ A single node stores 4 KiB objects, deletes them, and runs `sos compact`. Sizes 
 blocks, as `du` counts them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -1,7 +1,5 @@
 """The `startup` scenario of bench.py: how soon `sos.testing` and `moto_server` answer S3."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

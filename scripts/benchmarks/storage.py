@@ -4,8 +4,6 @@ Both clusters run during the whole scenario and take turns, so a change in the m
 affects both alike. The bodies are small enough to travel in the log, which every member receives.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

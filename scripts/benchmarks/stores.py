@@ -4,8 +4,6 @@ All stores stay up for the whole run, because a paused cluster holds elections w
 Each turn waits until all stores are quiet, and records the CPU time that the idle stores used.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -1,7 +1,5 @@
 """Formats results as Markdown tables, which suit both a terminal and the benchmark page."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from statistics import median
 from typing import Any

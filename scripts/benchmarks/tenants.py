@@ -4,8 +4,6 @@ Each user has a key, and a policy for one bucket. Every bucket has a lifecycle r
 One policy in ten is public, and the others name a second user.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import closing

@@ -5,8 +5,6 @@ the machine's speed affects both alike. Connecting the idle consumers takes too 
 their baseline is a second cluster, and the two clusters swap roles.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Reads the CPU time and memory of processes. A process that has exited counts as zero."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter

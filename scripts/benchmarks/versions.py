@@ -4,8 +4,6 @@ Lifecycle and the bucket's deletion use up their key, so they run only once. Lif
 sleeps, and is measured over its first 2,000 versions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Measures from outside what a store and a command spend on an operation."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence

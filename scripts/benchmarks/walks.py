@@ -3,8 +3,6 @@
 An operation that can take hours runs for ``--seconds``, and its figures are labelled as sampled.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

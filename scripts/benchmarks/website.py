@@ -4,8 +4,6 @@ The loads alternate in short turns, because the machine's speed drifts. Garage h
 anonymous S3 requests nor snapshots, so it has only the live website.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """The audit log: one line per authenticated admin request, and a sample of the refused ones."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from itertools import islice

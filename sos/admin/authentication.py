@@ -4,8 +4,6 @@ A node's catalog may be stale, so a read barrier precedes the decision. If no ma
 barrier, the request fails as unavailable. A route can relax both rules in its ``AuthPolicy``.
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Selects the largest and the fastest-growing of the buckets that a caller may list."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 

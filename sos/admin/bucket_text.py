@@ -1,7 +1,5 @@
 """Puts a bucket's settings into words, for the command line and the console."""
 
-from __future__ import annotations
-
 from sos.admin.operations.buckets import BucketRow, FeedRow, SettingRow
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_time

@@ -5,8 +5,6 @@ array. Both ends run the same release. If a connection closes without a response
 its request is unknown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

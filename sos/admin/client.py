@@ -1,7 +1,5 @@
 """The blocking client of the admin port, for commands, tools and ``sos.testing``."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Callable

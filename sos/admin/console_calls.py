@@ -4,8 +4,6 @@ These calls are not routes of the admin port. Only the admin process can send th
 decides what a user may see of their answers.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The messages about a login that the console and the core exchange in ``console_calls``."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 import msgspec

@@ -5,8 +5,6 @@ request with that secret, and removes the file. A challenge is valid once and fo
 copy of the directory holds anything that can be used later.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Iterator

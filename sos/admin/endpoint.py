@@ -1,7 +1,5 @@
 """How a client reaches an admin port: the scheme, the trusted certificates and the credentials."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Mapping
 from dataclasses import field

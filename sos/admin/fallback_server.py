@@ -4,8 +4,6 @@ This server runs in the supervisor, which has no event loop and must never block
 therefore does not use aiohttp: it sends a fixed response to the requests that have already arrived.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Sends requests to an admin port within a deadline, and says why one failed."""
 
-from __future__ import annotations
-
 import ssl
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The connections of the admin port: their number, their buffers and their deadlines."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

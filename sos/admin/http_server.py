@@ -5,8 +5,6 @@ server therefore bounds request sizes, transfer times, the number of connections
 rate. Console requests stay in this process, so they may be large and are not rate-limited.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Collection

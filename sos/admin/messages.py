@@ -1,7 +1,5 @@
 """Admin requests and responses as plain values, which can be used without importing aiohttp."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

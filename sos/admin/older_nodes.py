@@ -3,8 +3,6 @@
 Nodes up to 0.7.0 send no error codes, and nodes up to 0.8.0 no ``denied_first``.
 """
 
-from __future__ import annotations
-
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import IAM_CODES, Code, default_code
 

@@ -1,7 +1,5 @@
 """Decides which requests for the public routes need a credential."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from sos.admin.messages import Request

@@ -1,7 +1,5 @@
 """The route table: what a handler receives, and how a request finds its handler."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Takes an admin request through routing, authentication, its handler and the audit log."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -11,8 +11,6 @@ request, nor read or forge the response. A request body is not encrypted, so a s
 sealed separately: see ``sos.admin.operations.sealed_fields``.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from collections.abc import Mapping

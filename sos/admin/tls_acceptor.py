@@ -1,7 +1,5 @@
 """Accepts the connections of an admin port with HTTPS, and bounds their handshakes."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

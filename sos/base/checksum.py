@@ -1,7 +1,5 @@
 """Wraps awscrt's checksums. CRCs are integers, and XXHash digests are bytes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 

@@ -1,7 +1,5 @@
 """Runs asynchronous work concurrently, in batches, or one run at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager

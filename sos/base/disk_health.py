@@ -16,8 +16,6 @@ thresholds follow the classes below, each with its reason.
 The length of a call must leave out waits for a CPU: see ``sos.base.timing.cpu_waits``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from enum import IntEnum
 from typing import Final

@@ -1,7 +1,5 @@
 """Internal errors and process exit codes. S3 errors are in ``sos.s3.errors``. Pure."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from typing import ClassVar, Final

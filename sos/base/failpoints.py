@@ -13,8 +13,6 @@ The list may also contain ``told=FILE``. A failpoint appends its name to FILE be
 test can check that the failpoint was triggered.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import time

@@ -8,8 +8,6 @@ Likewise, a new file or record format is written only once its level is active. 
 docs/internals/formats.md, "Versions".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.errors import FeatureNotEnabled, NewerFormat

@@ -4,8 +4,6 @@ Uploads stop first, so that repair has room. Repair stops next, so that the work
 has room. The last half of the reserve is only for the journal and the catalog.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final, NamedTuple
 

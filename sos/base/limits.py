@@ -1,7 +1,5 @@
 """The limits of SOS, with their units and reasons, and assertions on how they relate. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 KIB: Final = 1024

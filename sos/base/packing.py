@@ -1,7 +1,5 @@
 """The only module that uses msgpack. Unpacking untrusted bytes raises only PackingError. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

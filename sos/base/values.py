@@ -6,8 +6,6 @@ which doubles the cost of construction, and compiles six methods per class, whic
 start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields
 from operator import attrgetter

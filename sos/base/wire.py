@@ -4,8 +4,6 @@ The class of a message is its schema. Decoding checks the annotated types and bo
 constructing a message does not. Tags and field positions are never reused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated, Any, Final
 

@@ -5,8 +5,6 @@ verified at its source and again here before any of its bytes is returned. Range
 their first and last blocks are trimmed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Sequence

@@ -4,8 +4,6 @@ Only a drive's own gateway waits for its disk, and reports its files as missing 
 cache miss or any failure here, the caller asks that gateway. No file stays open between two blocks.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

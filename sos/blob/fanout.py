@@ -5,8 +5,6 @@ quorum for a total of ``_LAG_GRACE_S`` plus a fifth of the upload's duration. Th
 member, which gets its replica from resync later.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from typing import Final

@@ -8,8 +8,6 @@ Garbage collection judges a file by its index. The counter keeps consecutive blo
 random bytes keep ids unique after a virtual machine's snapshot is restored.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import BlobId

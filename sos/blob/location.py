@@ -1,7 +1,5 @@
 """Where a blob's bytes can be read: from whole replicas, or from fragments."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ encrypted for each peer, and written with direct I/O. Bodies are also streamed w
 small ones fill a quarter of the upload buffer, so stalled clients block nobody.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import aclosing

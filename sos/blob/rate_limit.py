@@ -9,8 +9,6 @@ The limit applies per gateway, so a node with several gateways can exceed it in 
 react to client latency.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

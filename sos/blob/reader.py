@@ -5,8 +5,6 @@ mid-stream. A short range in the page cache is read directly. Blobs are pinned f
 An encoded blob is read by ``erasure.reader``. A stream continues when its blob changes form.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import aclosing
 from typing import Final, Self

@@ -7,8 +7,6 @@ If all requests fail, garbage collection later removes the replica as an orphan.
 unknown outcome must delete nothing, because its command may still commit.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable

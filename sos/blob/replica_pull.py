@@ -1,7 +1,5 @@
 """Copies one missing replica from its holders to the local disk, for resync and scrub repair."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import aclosing

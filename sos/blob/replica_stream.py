@@ -1,7 +1,5 @@
 """Streams one write to one member: a queue of pieces, and a task that delivers them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager

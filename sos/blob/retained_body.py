@@ -1,7 +1,5 @@
 """Keeps the bytes of an upload in memory, so that they can be written in either of two forms."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator

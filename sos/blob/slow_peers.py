@@ -9,8 +9,6 @@ member has recovered.
 slow members and send to them.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager

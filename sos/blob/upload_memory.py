@@ -10,8 +10,6 @@ gateways of a machine pool their shares of that memory, because a single share c
 one part of an upload.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress

@@ -4,8 +4,6 @@ Status and the removal of a member both rely on this one count. See
 docs/internals/blob-lifecycle.md, "The census".
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 

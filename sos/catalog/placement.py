@@ -12,8 +12,6 @@ nodes it overfills the small nodes, so this module omits the logarithm. Zones ta
 weights, so a small zone fills first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from hashlib import blake2b
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Repair, drops, scrub, garbage collection, removal and status all use this module
 docs/internals/blob-lifecycle.md, "Enough replicas".
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """The width of text in terminal cells. Only text outside ASCII loads rich's tables."""
 
-from __future__ import annotations
-
 
 def cell_width(text: str) -> int:
     """``text`` must be printable."""

@@ -1,7 +1,5 @@
 """The subcommands of `sos`, and the mapping from errors to messages and exit codes."""
 
-from __future__ import annotations
-
 import os
 from importlib import import_module
 from typing import Final, NamedTuple

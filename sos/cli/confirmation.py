@@ -1,7 +1,5 @@
 """Asks before a command causes a permanent loss."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

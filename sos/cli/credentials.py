@@ -4,8 +4,6 @@ A secret comes from a node's data directory, the environment or an AWS profile. 
 and is never sent.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 from collections.abc import Callable

@@ -4,8 +4,6 @@ An unset shell variable gives an empty value, as in `--account "$TENANT"`. If th
 absent, it would select the default: the root account, the whole bucket, or another cluster.
 """
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from typing import Any, Final

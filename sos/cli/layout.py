@@ -3,8 +3,6 @@
 Importing rich would add a sixth to that command's time. All text is escaped before it is printed.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, Sequence

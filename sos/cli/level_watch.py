@@ -1,7 +1,5 @@
 """Announces a rise of the feature level that no single response reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 

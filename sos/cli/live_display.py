@@ -3,8 +3,6 @@
 rich is imported at first use, because most runs of a command show no progress.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """What the commands that print until Ctrl-C share: `sos watch` and `sos trace`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

@@ -1,7 +1,5 @@
 """The entry point of `sos`. Imports are deferred, so that an early Ctrl-C prints no traceback."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

@@ -1,7 +1,5 @@
 """Reads MinIO's variables, and reports those that nothing has used."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping

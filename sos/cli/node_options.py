@@ -1,7 +1,5 @@
 """A flag for each setting of a node, for the commands that run or check one."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from typing import Any

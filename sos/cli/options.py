@@ -1,7 +1,5 @@
 """Flags, checks and error handling that several commands share."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

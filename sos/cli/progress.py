@@ -1,7 +1,5 @@
 """Progress output for long commands: one live line on a terminal, and plain lines elsewhere."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence

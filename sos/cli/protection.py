@@ -1,7 +1,5 @@
 """The shared options and report of the commands that move a bucket."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

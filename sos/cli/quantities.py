@@ -1,7 +1,5 @@
 """The types of all arguments that take a size, a count, a duration or a time."""
 
-from __future__ import annotations
-
 import math
 import re
 import time

@@ -5,8 +5,6 @@ That is dangerous where the value decides who has access or what is deleted. A u
 `--bucket a --access read --bucket b --access write` expects both levels to count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final

@@ -3,8 +3,6 @@
 Another release may add fields, so ``--json`` prints the document and never the decoded value.
 """
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """Fetches and formats what identities and keys may do, for the listings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """`sos serve` and `sos config check`. The node is imported late, so that --help starts fast."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import click

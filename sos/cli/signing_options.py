@@ -1,7 +1,5 @@
 """The keys and the region of the commands that call any S3 endpoint: `sos prove`, `sos bench`."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

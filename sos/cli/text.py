@@ -1,7 +1,5 @@
 """Reads the text files that commands are given, and lays out plain tables."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs the coroutine of a transfer command, such as `sos backup create` or `sos import`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine

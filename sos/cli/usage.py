@@ -1,7 +1,5 @@
 """`sos help`, `sos version` and `sos completion`."""
 
-from __future__ import annotations
-
 import json
 from importlib.resources import files
 

@@ -1,7 +1,5 @@
 """The verbs of the command line: one for each meaning, hidden aliases, and hints for guesses."""
 
-from __future__ import annotations
-
 import sys
 from difflib import get_close_matches
 from functools import partial

@@ -4,8 +4,6 @@ The public API is the names in ``__all__``; see docs/guides/transactions.md. Mod
 start with an underscore may change. This package imports nothing of the server.
 """
 
-from __future__ import annotations
-
 from sos.client._changes import Changes, Event, Version
 from sos.client._client import Client
 from sos.client._errors import (

@@ -1,7 +1,5 @@
 """The events of a change feed, and the iterator that reads them."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass

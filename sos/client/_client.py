@@ -1,7 +1,5 @@
 """The entry point of ``sos.client``."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """The errors of ``sos.client``. Each is a botocore ``ClientError`` with the usual ``response``."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from botocore.exceptions import ClientError

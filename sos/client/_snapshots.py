@@ -1,7 +1,5 @@
 """The snapshots, history, rollbacks and forks of one bucket."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping

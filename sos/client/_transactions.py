@@ -1,7 +1,5 @@
 """The operations, conditions and results of a transaction, and their JSON form."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import Iterable, Mapping

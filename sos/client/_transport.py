@@ -6,8 +6,6 @@ signed. The endpoint, credentials, addressing style, TLS settings and retries re
 The handlers leave the application's own calls of GetBucketPolicy unchanged.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import time

@@ -1,7 +1,5 @@
 """Dispatches the messages that cores exchange outside Raft."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

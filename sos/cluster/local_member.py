@@ -1,7 +1,5 @@
 """The components that a core runs once its node belongs to a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, suppress

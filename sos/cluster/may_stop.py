@@ -13,8 +13,6 @@ Neither write raises the cluster's level. The pure ``reasons_not_to_stop`` then 
 the members without evidence as failed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final

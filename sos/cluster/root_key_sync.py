@@ -5,8 +5,6 @@ then a link to a file in memory, which exists while the node runs. The link is c
 data directory, and stays deleted if the operator deletes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

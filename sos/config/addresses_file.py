@@ -3,8 +3,6 @@
 The node writes the file when it starts, and never reads it. The file is therefore not synced.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

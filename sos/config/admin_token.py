@@ -1,7 +1,5 @@
 """The bearer token of the admin port, which nodes and commands read in the same way."""
 
-from __future__ import annotations
-
 from sos.base.text.text_input import decode_text
 from sos.config.secret_text import parse_token
 from sos.host.filesystem.user_files import read_file

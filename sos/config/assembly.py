@@ -7,8 +7,6 @@ Each ``_assemble_*`` and ``_check_*`` function adds its problems and warnings to
 instead of raising, so that the user sees all of them at once.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Checks of the paths of blob disks that need no access to the disks' files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path

@@ -6,8 +6,6 @@ cluster connected during an upgrade. It also accepts the plain and the marked sp
 back to them when a peer rejects the first.
 """
 
-from __future__ import annotations
-
 import io
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Checks of ``--data`` that run before a node writes anything."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Scales the disk reserve and the journal's sizes down for a small disk."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Lists of drives on a command line, and the file that marks a directory as one of them."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -4,8 +4,6 @@ Shells, systemd, Docker and MinIO disagree about comments and quotes. The paths 
 existing stores depend on how SOS reads a line, so a doubtful line is reported, not reinterpreted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

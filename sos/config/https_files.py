@@ -1,7 +1,5 @@
 """Where ``--https`` keeps its files in the data directory."""
 
-from __future__ import annotations
-
 import os
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Arguments may hold a token, and either output may hold a key. Messages therefore
 program.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import threading

@@ -4,8 +4,6 @@ Flags override variables, which override the file. The loader reports all proble
 with its source.
 """
 
-from __future__ import annotations
-
 import difflib
 import os
 import re

@@ -1,7 +1,5 @@
 """The master keys of a node, from a file, a command or ``SOS_MASTER_KEY``."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

@@ -6,8 +6,6 @@ only its own key, so a stored ``enable=off`` also turns off a target that variab
 empty variable counts as unset. All variables in this module are named without ``MINIO_``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import field

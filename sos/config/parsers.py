@@ -3,8 +3,6 @@
 Every parser raises ValueError with a message that says what it expected.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable

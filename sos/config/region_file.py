@@ -1,7 +1,5 @@
 """DATA/region, in which `sos restore` records the cluster's region if it is not the default."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

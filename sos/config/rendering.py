@@ -1,7 +1,5 @@
 """Renders settings for people: `sos config check` and ``--help``. Pure."""
 
-from __future__ import annotations
-
 import json
 
 from sos.base.limits import GIB, KIB, MIB

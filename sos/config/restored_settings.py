@@ -3,8 +3,6 @@
 The file is a JSON object. Its keys are named like MinIO's variables, without ``MINIO_``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The format of DATA/root-keys, the file that holds the current root key pair."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from dataclasses import field

@@ -1,7 +1,5 @@
 """Secrets in files, which a variable ending in ``_FILE`` names."""
 
-from __future__ import annotations
-
 import os
 
 from sos.base.text.text_input import decode_text, trim

@@ -1,7 +1,5 @@
 """Parses the admin token and the root secret, and hides keys in messages. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Recognizes the variables that Kubernetes sets, which may look like settings. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

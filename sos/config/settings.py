@@ -1,7 +1,5 @@
 """Turns the annotated fields of ``sos.config.model`` into a table of settings. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import MISSING, fields, is_dataclass
 from typing import Any, get_args

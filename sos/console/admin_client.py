@@ -1,7 +1,5 @@
 """Sends requests to the admin routes of the node's core."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Takes a console request through the origin checks and the session to its route."""
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import hashlib

@@ -1,7 +1,5 @@
 """What the admin process provides to the console."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """The routes that list buckets with their usage, and make a bucket public or private."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """One API request of a signed-in user, and how its body is read."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

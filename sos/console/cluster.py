@@ -1,7 +1,5 @@
 """The routes of the cluster page, and the pages' access to the admin API."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

@@ -5,8 +5,6 @@ carries one ``DemoRequest`` and one reply, each as a line. The reply is empty, o
 for a refusal. Only the nodes of a demo have a ``Config.demo_directory``.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Signs users in and out, and ends a login when its key is no longer valid."""
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Decides where a console request comes from, and whether it may carry a secret key."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

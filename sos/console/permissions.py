@@ -1,7 +1,5 @@
 """The route that tells a page which of its controls S3 would deny."""
 
-from __future__ import annotations
-
 import msgspec
 from aiohttp import web
 

@@ -1,7 +1,5 @@
 """The console's errors, and the security headers that every response carries."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Final

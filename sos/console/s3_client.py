@@ -1,7 +1,5 @@
 """Sends signed S3 requests to the node's own gateways, over their private socket."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import html

@@ -4,8 +4,6 @@ Stored bytes are untrusted. They leave either as a sandboxed attachment, or inli
 the console has recognized and that cannot run scripts in the console's origin.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Mapping

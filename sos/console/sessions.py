@@ -1,7 +1,5 @@
 """The sessions of signed-in users, and the rate limit for signing in. Both are only in memory."""
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections import Counter

@@ -1,7 +1,5 @@
 """The address of the S3 port as a browser's user reaches it, and presigned links to objects."""
 
-from __future__ import annotations
-
 from typing import Annotated
 from urllib.parse import urlsplit
 

@@ -5,8 +5,6 @@ steps are therefore same-origin requests. Between them, the node stores nothing:
 attempt, and its state, nonce and PKCE verifier are derived from the cookie with a secret key.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import secrets

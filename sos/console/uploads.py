@@ -4,8 +4,6 @@ The open uploads are also listed in DATA/console-uploads. A node stops its gatew
 console, so only the console's next process can abort the uploads that a restart has interrupted.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -4,8 +4,6 @@ A browser streams only a plain GET to disk, and hides its outcome from the page.
 posts the selection, lets the browser fetch the archive, and polls the progress.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sqlite3

@@ -4,8 +4,6 @@
 in a scratch database, so memory depends on neither the number nor the size of the entries.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import sqlite3

@@ -3,8 +3,6 @@
 A thread pool would wait for that thread on exit.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

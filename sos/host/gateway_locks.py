@@ -4,8 +4,6 @@ They are byte-range locks on an in-memory file that the supervisor creates. They
 and the kernel releases them when their process exits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Imports large modules with less CPU time than the import statement needs."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

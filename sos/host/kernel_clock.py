@@ -1,7 +1,5 @@
 """Asks the kernel whether a time service, such as NTP, keeps its clock right, and about sleep."""
 
-from __future__ import annotations
-
 import ctypes
 import sys
 import time

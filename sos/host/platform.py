@@ -1,7 +1,5 @@
 """What this operating system can run. Other systems than Linux run one node in one process."""
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -1,7 +1,5 @@
 """The limits that the system sets for this process."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

@@ -4,8 +4,6 @@ Commands and the health check (deploy/minio/bin/sos-health) read the records. On
 the directory. It leads to /dev/shm, which every user can write even if the root is read-only.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Writes commands to paste into the user's shell: PowerShell on Windows, and sh elsewhere."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """What a command needs to know about its standard streams."""
 
-from __future__ import annotations
-
 import io
 import os
 import select

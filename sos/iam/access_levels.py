@@ -3,8 +3,6 @@
 No level can delete a version or a snapshot, or change a setting other than a website's pin.
 """
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Annotated, Final, Literal
 

@@ -1,7 +1,5 @@
 """Who may manage identities: the operator, the root key, and identities with permission. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING

@@ -8,8 +8,6 @@ no record says who did. A promotion is therefore refused if it would extend to a
 that already exists.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

@@ -10,8 +10,6 @@ shares its block with the grants that have history, because a mirror compares a 
 as a whole.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable

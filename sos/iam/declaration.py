@@ -5,8 +5,6 @@ optional positional parameters are special: ``kind`` says whether this variant i
 group or a role, and ``paging`` stands for ``Marker`` and ``MaxItems``.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 A tag marks each such provider, and holds its declared address. Other providers are never changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

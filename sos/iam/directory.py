@@ -4,8 +4,6 @@ An attempt authorizes and decides in one view, and commits its changes only if w
 current. Otherwise the next attempt starts from a newer view.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence

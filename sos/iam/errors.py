@@ -1,7 +1,5 @@
 """The errors of the IAM API, with AWS's codes and statuses (IAM API Reference). Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.s3.errors import S3Error

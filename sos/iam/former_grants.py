@@ -5,8 +5,6 @@ these records let a report on access name the people whose group has since lost 
 grant nothing. They belong to the newest seal, so they end when all sessions are ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final

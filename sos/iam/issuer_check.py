@@ -1,7 +1,5 @@
 """Checks an issuer or a token step by step, with the code that sign-ins and STS use."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

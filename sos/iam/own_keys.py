@@ -5,8 +5,6 @@ MinIO mode it needs none, as with ``mc admin accesskey``. A Deny of either API's
 A person from an issuer has no stored keys, and gets temporary credentials instead.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """What an IAM action works on: one account in one view, with the changes staged so far. Pure."""
 
-from __future__ import annotations
-
 from base64 import b32encode
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

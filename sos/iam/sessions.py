@@ -3,8 +3,6 @@
 Only the first session of a cluster writes a log entry, which creates the token seal.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

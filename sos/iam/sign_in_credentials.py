@@ -3,8 +3,6 @@
 The credentials are a copy of the sign-in's session, so whatever ends the sign-in ends them too.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

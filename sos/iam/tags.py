@@ -1,7 +1,5 @@
 """Shows and changes the tags of an IAM entity. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from sos.iam.errors import InvalidInput, LimitExceeded

@@ -9,8 +9,6 @@ Read ``client`` (the gateway's end) first, then ``pending`` (its retry rules), `
 core's end) and ``protocol`` (the frames).
 """
 
-from __future__ import annotations
-
 from sos.link.client import CoreLink
 from sos.link.protocol import Barrier, MemberState, NodeState, ProtocolError
 from sos.link.server import GatewayConnection, LinkHandler, LinkServer

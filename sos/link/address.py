@@ -1,7 +1,5 @@
 """The address of the link socket, which works for a data directory path of any length."""
 
-from __future__ import annotations
-
 import os
 import socket
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The gateway's end of the link: proposals, barriers, replica reports, jobs and node state."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

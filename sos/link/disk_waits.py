@@ -4,8 +4,6 @@ The core cannot send this in a message, because its loop may be blocked by that 
 only lengthen deadlines, so readers take no lock.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ The core starts a job in a ``sos.cluster.schedulers.jobs.JobSlot``, and
 job's types may change freely. Pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, get_args
 

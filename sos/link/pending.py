@@ -4,8 +4,6 @@ Once an attempt to propose has had an unknown outcome, only the stored result or
 the operation. A barrier is answered only by a round that started after the call.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import cache

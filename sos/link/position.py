@@ -6,8 +6,6 @@ record that matters: the core writes it before the system call that sends an ack
 the gateway reads it after the system call that received the request.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Iterable

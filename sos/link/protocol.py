@@ -4,8 +4,6 @@ One frame can carry many operations. Both ends run the same release, and a malfo
 the connection.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from dataclasses import field, fields

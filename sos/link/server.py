@@ -1,7 +1,5 @@
 """The core's end of the link: one connection per gateway process."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import Protocol, cast

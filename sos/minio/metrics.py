@@ -1,7 +1,5 @@
 """Serves the node's metrics on the S3 port, where Prometheus scrapes MinIO's."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from typing import TYPE_CHECKING, Final, Protocol

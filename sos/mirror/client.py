@@ -3,8 +3,6 @@
 This module imports aiohttp, so load it on first use.
 """
 
-from __future__ import annotations
-
 import asyncio
 import html
 import re

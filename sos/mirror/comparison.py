@@ -1,7 +1,5 @@
 """Compares a mirror's current objects with those of its source, for `sos mirror verify`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import aclosing

@@ -4,8 +4,6 @@ SOS only suggests these commands. It first applies them to a copy of the record,
 excess rights remain.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

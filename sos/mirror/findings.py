@@ -1,7 +1,5 @@
 """Classifies what keeps a mirror from advancing."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Runs one ``Puller`` for each active mirror. Runs in the leader's gateway 0."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Reports what a failover breaks if the two sites have different names for their KMS keys."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

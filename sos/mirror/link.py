@@ -4,8 +4,6 @@ Mirrors with the same URL, key, CA and bandwidth limit share one ``Link``. The l
 a page arrives at full speed, and then delays the next request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

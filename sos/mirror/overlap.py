@@ -5,8 +5,6 @@ The source describes only its present state. Each new state therefore carries fo
 site ever had.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.identity_reader import IdentityReader

@@ -5,8 +5,6 @@ keep a damaged source away from it. They are compared, and they limit what a pro
 All ages use this cluster's clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reports how a mirror's protection differs from its source's, and plans the end of a mirror."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import replace

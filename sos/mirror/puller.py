@@ -7,8 +7,6 @@ A round that cannot store an object is retried. The source may meanwhile have de
 so a new round replaces the blocked one when it is five times as old as it was at the failure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from contextlib import nullcontext, suppress

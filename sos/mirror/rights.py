@@ -1,7 +1,5 @@
 """Reports the users, roles and keys whose rights in a mirror differ from those at its source."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from typing import Final, assert_never

@@ -1,7 +1,5 @@
 """Compares who may assume the roles that have access to a mirror's bucket."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from sos.catalog.rules.identity_reader import IdentityReader

@@ -5,8 +5,6 @@ that this cluster will have, because the differences between the two bucket poli
 separately.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -5,8 +5,6 @@ each combination of groups. If a person can do more here, then either one of the
 by itself, or one of them has a Deny that only the source applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ The record ``ALL_BUCKETS`` stores their names, so that a promotion can list them
 is lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

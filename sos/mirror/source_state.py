@@ -1,7 +1,5 @@
 """Validates the source's answer that opens a round, and converts it to a stored state."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -8,8 +8,6 @@ whose identity it already has. The objects of an adopted bucket have no identiti
 round accepts an equal size, ETag and checksum instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Network addresses and their HOST:PORT text form. Pure."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from typing import Final

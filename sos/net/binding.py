@@ -1,7 +1,5 @@
 """Opens listening sockets, and waits until a node's own host name resolves to this machine."""
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import itertools

@@ -1,7 +1,5 @@
 """Describes a failed connection to another program, in words that may be shown to anyone."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -4,8 +4,6 @@ Such a gateway may be blocked in the kernel, where not even SIGKILL closes its s
 process that never touches the drive therefore holds a duplicate of each.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

@@ -3,8 +3,6 @@
 A flood of unauthenticated connections must not prevent cluster members from connecting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from sos.host.resources import open_files_max

@@ -1,7 +1,5 @@
 """Keeps the authority and the server certificate of ``--https`` in files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

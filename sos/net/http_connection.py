@@ -4,8 +4,6 @@ Importing aiohttp would take longer than all other work of a command. The calls 
 name lookup can hang, so callers run them as a ``BackgroundCall`` and may abandon them.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

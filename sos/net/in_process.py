@@ -1,7 +1,5 @@
 """Connections between the components of one process. They have no address that others can dial."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections import deque

@@ -3,8 +3,6 @@
 OpenSSL takes them only from a path, and a readable key must not reach a disk.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import ssl

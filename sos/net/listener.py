@@ -4,8 +4,6 @@ SOS does not use the loop's own server, because uvloop closes that permanently a
 ``Listener`` pauses and retries instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

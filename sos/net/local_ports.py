@@ -9,8 +9,6 @@ acceptor, the frames follow unencrypted. If a socket cannot be made or reached, 
 over loopback.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Builds and checks the contexts for mutual TLS 1.3 between nodes."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import suppress
 

@@ -6,8 +6,6 @@ node on the same directory cannot replace it. Only the owner of the processes ca
 descriptor.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

@@ -1,7 +1,5 @@
 """The client libraries of the extra ``queues``, and which of them are installed."""
 
-from __future__ import annotations
-
 from functools import cache
 from importlib.util import find_spec
 from typing import Final, NamedTuple

@@ -8,8 +8,6 @@ The records validate themselves, so each has a URL that parses to an equal recor
 quotes the input, because a mistyped URL can have its password in any part.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import field, replace
 from enum import StrEnum

@@ -1,7 +1,5 @@
 """Resolves the host names of peers without letting slow DNS block the loop or a connection."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket

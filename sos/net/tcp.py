@@ -3,8 +3,6 @@
 Only Linux is asked about a socket's queues. Elsewhere, callers rely on the transport's buffers.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """The TLS certificate of the S3 or admin port: validation, reloading, and expiry warnings."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

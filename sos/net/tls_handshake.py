@@ -5,8 +5,6 @@ socket before any handler runs. In a burst of uploads, each connection would the
 the first request could be rejected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from asyncio import sslproto

@@ -1,7 +1,5 @@
 """The keys, certificates and settings that a node uses for mutual TLS. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The TLS context with which SOS verifies other programs' servers."""
 
-from __future__ import annotations
-
 import errno
 import ssl
 from collections.abc import Iterable

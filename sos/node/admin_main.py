@@ -8,8 +8,6 @@ Even ``/healthz`` goes to the core, so a stopped core fails its probes. The admi
 but the core checks every credential.
 """
 
-from __future__ import annotations
-
 import asyncio
 import selectors
 import sys

@@ -1,7 +1,5 @@
 """The entry point of the core process. `sos serve` runs `python -m sos.node.core_main FD`."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -5,8 +5,6 @@ answers 503, or holds requests, until the cluster is formed. A gateway never wri
 ``gateway_wiring`` builds its components and its background work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import ssl

@@ -1,7 +1,5 @@
 """Starts a node in the mode that its settings choose, and imports only that mode."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping, Sequence
 

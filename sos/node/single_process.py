@@ -7,8 +7,6 @@ On Windows the process exits instead of replacing itself. A crash ends the node,
 traceback in ``catalog/crash``, which makes the next start check the whole catalog.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -5,8 +5,6 @@
 starts processes.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """The TLS contexts of a node, and the decision which peer connections it admits."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Opens a connection to a peer: with TLS first, and without it only to a peer that has none."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 TLS protects the bytes, so a frame has no MAC and no counter.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Final

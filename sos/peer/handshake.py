@@ -17,8 +17,6 @@ session, boot number, epoch, wall clock and connection number. An acceptance (ty
 A refusal (type 5) holds a code, a detail, the refusing node and a text.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from enum import Enum, IntEnum
 from typing import Annotated, Final, assert_never

@@ -8,8 +8,6 @@ sender's private key.
 The acceptor answers a wrong proof with 32 zero bytes, and closes.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

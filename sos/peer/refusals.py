@@ -1,7 +1,5 @@
 """The reasons why one node refuses another, each with its remedy. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from enum import Enum

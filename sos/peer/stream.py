@@ -7,8 +7,6 @@ simulator.
 On a Unix socket between two drives, TLS only authenticates. The bytes that follow are plain.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import socket

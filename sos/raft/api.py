@@ -1,7 +1,5 @@
 """The public types of the Raft package and the interfaces that its owner implements. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
 from typing import Protocol

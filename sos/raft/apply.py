@@ -8,8 +8,6 @@ Each batch is a job (``steps``), so on a slow disk its page faults and commit bl
 Fast syncs do not imply fast page faults, so a bulk entry uses the thread on any disk.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from math import inf

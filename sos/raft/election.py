@@ -9,8 +9,6 @@ from a leader within the minimum election timeout. A closed connection to the le
 waits. A leadership transfer skips the pre-vote.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 

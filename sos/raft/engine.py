@@ -47,8 +47,6 @@ and tests/sim/test_switches.py shows the fault.
   leader's memory.
 """
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import zlib

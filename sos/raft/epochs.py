@@ -4,8 +4,6 @@ An epoch number combines the count of recoveries with a checksum of the survivor
 recovered with different survivor lists therefore refuse each other's connections.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Collection
 from itertools import combinations

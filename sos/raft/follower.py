@@ -5,8 +5,6 @@ there. That briefly drops an acknowledged suffix, which is lost if the leader fa
 ``check_append`` therefore passes on only the entries that are new.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Collection
 from typing import Final, assert_never

@@ -7,8 +7,6 @@ fewer than three voters. If all disks pause together, it happens only if the pau
 the followers' sync and the leader's.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from math import inf

@@ -5,8 +5,6 @@ predecessor in exactly one member, and so by at most one voter (Raft dissertatio
 identified by ``name@incarnation``, never by name alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum

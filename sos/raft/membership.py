@@ -1,7 +1,5 @@
 """Tracks the voters and the replication targets: members, learners and departing members."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ A frame is the msgpack array ``[kind, fields...]``. An application frame is the 
 never valid msgpack, followed by raw bytes, so that large payloads are not packed twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Annotated, Final

@@ -17,8 +17,6 @@ the last one. On a slow disk, syncs and apply run in threads (``steps``), and la
 results. docs/internals/raft.md lists the invariants.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from math import inf
 from random import Random

@@ -1,7 +1,5 @@
 """Tracks each proposal from the leader's queue through the log to its outcome."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final

@@ -10,8 +10,6 @@ callers started waiting, so the request counts as a confirmation. With three vot
 and the leader form a quorum and no round is needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 from typing import Final

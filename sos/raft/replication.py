@@ -9,8 +9,6 @@ node's own requests do not wait for a batch: the leader returns the result of a 
 sends the missing entries right after a read index.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

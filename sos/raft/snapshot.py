@@ -4,8 +4,6 @@ PySyncObj's own snapshots are not used. While one is in transit, the library com
 receiver's log contains, and it then discards acknowledged entries after the snapshot.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from sos.base.values import value

@@ -6,8 +6,6 @@ result or exception. A yielded call must touch nothing that the loop uses meanwh
 On a fast, busy disk the loop makes the calls itself: a change of thread costs as much as a sync.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import Any, Protocol
 

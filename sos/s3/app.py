@@ -5,8 +5,6 @@ framing, the target, authentication, syntax and unsupported features, and finall
 on the catalog. See docs/internals/architecture.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import aclosing, suppress

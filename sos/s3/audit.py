@@ -4,8 +4,6 @@ An operation's declaration lists the arguments that are logged. Its handler adds
 the body has. Neither may name a secret, user metadata or the bytes of an object.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.limits import KEY_BYTES_MAX

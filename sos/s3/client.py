@@ -1,7 +1,5 @@
 """The sender of a request, as authentication and authorization see it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """The constants of the cluster, and the account ids and version ids derived from them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.base.values import value

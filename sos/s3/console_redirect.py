@@ -1,7 +1,5 @@
 """Sends a browser that opens the root of the S3 port to the web console."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

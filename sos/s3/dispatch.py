@@ -1,7 +1,5 @@
 """Parses an authenticated request, starts its authorization and calls its handler."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NoReturn

@@ -3,8 +3,6 @@
 The messages reveal no internals, such as node addresses or file names.
 """
 
-from __future__ import annotations
-
 from typing import Final, assert_never
 
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable

@@ -5,8 +5,6 @@ declares its status, its default message and its extra XML elements in order. An
 their values: ``NoSuchKey("a/b")``, ``InvalidArgument("max-keys", "x", message="...")``.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 Headers = tuple[tuple[str, str], ...]

@@ -1,7 +1,5 @@
 """The request and response types of the handlers. They do not depend on the HTTP server."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Applies S3's rules to imported versions and buckets, which no S3 request has parsed."""
 
-from __future__ import annotations
-
 import re
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final

@@ -5,8 +5,6 @@ the setting is turned on after that, a read finds no such key, and apply rejects
 MinIO, prefixes and markers stay as they were sent.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The interface of an API that shares the S3 port, such as STS."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:

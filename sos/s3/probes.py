@@ -1,7 +1,5 @@
 """Unsigned liveness and readiness probes on the S3 port, for load balancers and orchestrators."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

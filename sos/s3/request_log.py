@@ -4,8 +4,6 @@ Every value has a bounded length. The query string and the ``Authorization`` hea
 logged, because they hold signatures. Nor is a session token.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from typing import TYPE_CHECKING, Final

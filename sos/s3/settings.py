@@ -1,7 +1,5 @@
 """The settings that change how the S3 port parses and answers requests. Pure."""
 
-from __future__ import annotations
-
 from sos.base.names.kms_key import DEFAULT_KMS_KEY, KmsKey
 from sos.base.values import value
 

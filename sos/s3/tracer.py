@@ -1,7 +1,5 @@
 """Keeps a gateway's finished requests until `sos trace` polls them. See ``reporting.trace``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Counts a gateway's S3 requests, for both its metrics and the usage records."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.reporting.metrics import Metrics

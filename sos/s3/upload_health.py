@@ -9,8 +9,6 @@ refused, the gateway therefore tries an upload itself. That keeps a lasting faul
 removes one that has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Builds the services of one gateway from the catalog client and the blob store."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Self
 
 from sos.base.values import value

@@ -1,7 +1,5 @@
 """How the S3 port names its cluster, so that a client can tell a copy from its original. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,7 +1,5 @@
 """Parses and formats the dates of HTTP, of S3's XML and of request signatures. Pure."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime
 from email.utils import parsedate_to_datetime

@@ -1,7 +1,5 @@
 """How a command reports a bucket's protection, and where it differs from its original's. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Final

@@ -1,7 +1,5 @@
 """The limits of a change feed, and the forms of a webhook's name and secret. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The rule that one grant cannot combine several buckets with several prefixes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

@@ -3,8 +3,6 @@
 A field that an older node omits needs a default.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Final
 

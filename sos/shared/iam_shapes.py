@@ -4,8 +4,6 @@ Wire names are those of the IAM API Reference. In a wire name, ``{}`` stands for
 between actions, such as ``User``, ``Group`` or ``Role``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from functools import cache

@@ -1,7 +1,5 @@
 """The names and the rendering of the setting ``?sos-leading-slash``. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.shared.xml_text import document, element

@@ -1,7 +1,5 @@
 """Renders lifecycle rules in the format of PutBucketLifecycleConfiguration. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

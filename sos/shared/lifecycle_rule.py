@@ -1,7 +1,5 @@
 """One lifecycle rule, and the times at which it expires versions and uploads. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

@@ -1,7 +1,5 @@
 """The limits of a mirror's record, and the result of comparing it with its source. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.wire import Fixed

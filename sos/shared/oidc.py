@@ -1,7 +1,5 @@
 """The URL, the keys and the token size of an OpenID Connect issuer. Pure."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -1,7 +1,5 @@
 """The digest that identifies where an imported or mirrored version comes from. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

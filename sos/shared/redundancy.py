@@ -1,7 +1,5 @@
 """Erasure schemes, the write quorum and the limits of the placement settings. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple, Protocol

@@ -3,8 +3,6 @@
 Source: IAM User Guide, "Create a signed AWS API request".
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping, Sequence
 from dataclasses import field

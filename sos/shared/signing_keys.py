@@ -1,7 +1,5 @@
 """The constants and keys of Signature Version 4, for both signing and verifying. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import Final

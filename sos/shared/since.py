@@ -7,8 +7,6 @@
 ``later_fields`` derives the bytes and the level of every value from these declarations.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from enum import Enum
 from functools import cache

@@ -1,7 +1,5 @@
 """Renders S3's XML documents from strings. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

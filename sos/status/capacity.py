@@ -1,7 +1,5 @@
 """Computes a cluster's raw and usable capacity, and its balance, from the member rows. Pure."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 

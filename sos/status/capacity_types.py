@@ -4,8 +4,6 @@ They follow the rules of ``status_types``: decoding ignores unknown fields, and 
 defaults.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Describes jumps of the clock, for the status, the doctor and `accept-clock`. Pure."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from sos.base.text.durations import describe_duration

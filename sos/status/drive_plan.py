@@ -1,7 +1,5 @@
 """The voters, replicas and erasure scheme that suit a number of drives. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

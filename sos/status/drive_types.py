@@ -1,7 +1,5 @@
 """The drives of a store on one machine, as ``GET /status`` reports them. Pure."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

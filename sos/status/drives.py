@@ -1,7 +1,5 @@
 """Combines what the supervisor sees at each path with what the members know. Pure."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Sequence
 from typing import Final

@@ -6,8 +6,6 @@ there is a forecast only if the daily peaks of use have risen along a line for w
 A cleanup that has recurred, such as a monthly purge, is expected to recur again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from itertools import accumulate, pairwise
 from statistics import correlation, fmean, median

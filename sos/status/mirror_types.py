@@ -1,7 +1,5 @@
 """Describes this cluster's mirrors, and other clusters' mirrors of its buckets. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 The plan follows from the status alone, so an interrupted retirement continues with a new plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from sos.base.errors import Conflict

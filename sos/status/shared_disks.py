@@ -3,8 +3,6 @@
 Disk names and pool numbers mean nothing across machines, so other members never share any.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 

@@ -5,8 +5,6 @@ counts only if there is evidence that its disk works. Being reachable is not eno
 heartbeats, and serves reads from the page cache, long after its disk has stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace

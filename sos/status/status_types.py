@@ -5,8 +5,6 @@ leader sends to its peers. Other releases read and write both, so decoding ignor
 and every field that a release may omit has a default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

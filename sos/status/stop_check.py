@@ -1,7 +1,5 @@
 """Decides whether a member may stop without making data unavailable. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

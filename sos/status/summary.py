@@ -1,7 +1,5 @@
 """Sums up a cluster's status in one word of health. Pure."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from sos.status.spares import disks_blocking_writes

@@ -1,7 +1,5 @@
 """The words with which findings and warnings refer to nodes or to drives. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

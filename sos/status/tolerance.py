@@ -1,7 +1,5 @@
 """Computes how many more failures the data survives, without overestimating it."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from itertools import accumulate

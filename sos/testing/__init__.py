@@ -6,8 +6,6 @@ docs/reference/python-api.md. Modules whose names start with an underscore may c
 pytest imports this package in every run, so its names are loaded on first use.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Sends signed admin requests from the process of a user's tests."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 

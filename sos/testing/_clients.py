@@ -1,7 +1,5 @@
 """Creates boto3 clients that ignore the user's AWS configuration and proxies."""
 
-from __future__ import annotations
-
 import os
 import threading
 from functools import cache

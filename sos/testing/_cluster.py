@@ -1,7 +1,5 @@
 """``Cluster``: real SOS nodes on loopback, with the faults that a test can inject."""
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Starts keeper processes, reuses them and sends requests. ``_keeper_main`` is the other end."""
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

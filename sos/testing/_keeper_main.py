@@ -9,8 +9,6 @@ It imports the server once and forks each node, so it must stay single-threaded.
 cluster after another, and applies their settings only in the forks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import json

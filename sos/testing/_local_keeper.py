@@ -1,7 +1,5 @@
 """Runs one node as a child of the tests, on systems where the keeper process cannot run."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """One node of a test cluster: its addresses, log and processes."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import time

@@ -1,7 +1,5 @@
 """The entry point of a node that the keeper has forked."""
 
-from __future__ import annotations
-
 import json
 import os
 import runpy

@@ -4,8 +4,6 @@ Unlike a link proxy, it ends each direction separately, because a node may send 
 the connection while the client is still sending a body.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import suppress

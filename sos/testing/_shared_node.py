@@ -1,7 +1,5 @@
 """The single node that the fixtures share between tests."""
 
-from __future__ import annotations
-
 import gc
 import os
 import warnings

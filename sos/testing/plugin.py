@@ -3,8 +3,6 @@
 pytest loads this module in every run, so everything else is imported only when it is needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any, Final

@@ -9,8 +9,6 @@ draining disk first removes the gateways' idle temporary directories there, so t
 can add a file behind the pass.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import aclosing, suppress

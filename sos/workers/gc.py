@@ -14,8 +14,6 @@ the proof is durable. A quarantined file is also deleted once its blob has enoug
 See docs/internals/blob-lifecycle.md, "Garbage collection".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable

@@ -5,8 +5,6 @@ The scan reads the local view and only proposes. Apply checks each version and u
 harmless. The scan of a large bucket stores its position in the catalog, for the next leader.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from dataclasses import replace

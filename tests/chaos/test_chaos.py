@@ -1,7 +1,5 @@
 """Short runs of ``scripts/chaos.py``, and a control run that must detect lost writes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that faults count their hits and measure recovery times correctly."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import closing, suppress

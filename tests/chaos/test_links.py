@@ -1,7 +1,5 @@
 """Contract tests for both chaos networks: what a fault affects, and that it can be removed."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

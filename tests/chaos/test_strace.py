@@ -1,7 +1,5 @@
 """Tests that the system call injector has no effect other than the requested fault."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -10,8 +10,6 @@ stand-in for macOS. To test other endpoints, give their URLs::
 Several URLs are used round-robin: each new raw client and each boto3 call takes the next URL.
 """
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Iterator

@@ -2,8 +2,6 @@
 anonymous requests.
 """
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Bad input gets the documented response, stores nothing, and leaves the connection usable."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

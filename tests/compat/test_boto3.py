@@ -1,7 +1,5 @@
 """Typical use of boto3, with its default configuration and with several others."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import io

@@ -4,8 +4,6 @@ Each request goes to the next endpoint, so on a cluster a write through one node
 through the others.
 """
 
-from __future__ import annotations
-
 import urllib.request
 from collections.abc import Callable
 from typing import Any

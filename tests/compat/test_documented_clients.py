@@ -3,8 +3,6 @@
 The requests and their order come from the documentation of the clients and their SDKs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -5,8 +5,6 @@ temporary directory. A block must be named by ``@runs`` or by ``NOT_RUN``. The t
 examples on the client page belongs to ``test_real_clients.py``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -10,8 +10,6 @@ nothing else. An HTML comment before a block can say:
 - ``file: NAME``: the reader saves this block, which may be in any language.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

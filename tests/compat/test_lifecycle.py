@@ -3,8 +3,6 @@
 ``tests/unit/catalog/test_lifecycle.py`` tests expiration itself, with a simulated clock.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.s3.boto3_calls import refused

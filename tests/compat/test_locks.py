@@ -3,8 +3,6 @@
 ``tests/unit/catalog/test_locks.py`` tests retention periods with a simulated clock.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from functools import partial

@@ -1,7 +1,5 @@
 """``--s3-compat minio``, location constraints, and the hints in the default mode's errors."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

@@ -1,7 +1,5 @@
 """Multipart uploads through boto3."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import zlib

@@ -1,7 +1,5 @@
 """Checks the status, headers and documents of each operation with an independent raw client."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

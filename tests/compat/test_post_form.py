@@ -1,7 +1,5 @@
 """Browser form uploads (PostObject), signed with boto3 as a web application signs them."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 import hashlib

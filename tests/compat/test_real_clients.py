@@ -4,8 +4,6 @@ The page is docs/guides/clients.md. ``scripts/check.py --full`` and ``scripts/cl
 install the clients. Without them, the tests are skipped.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

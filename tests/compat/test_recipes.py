@@ -3,8 +3,6 @@
 Each block runs as printed, except for its addresses and the keys of the second store.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

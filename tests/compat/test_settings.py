@@ -1,7 +1,5 @@
 """Tags, CORS and object attributes, through boto3 and raw requests."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

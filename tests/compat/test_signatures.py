@@ -1,7 +1,5 @@
 """Signature Version 2, regions, presigned checksums, and requests that a proxy has changed."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import itertools

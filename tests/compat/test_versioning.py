@@ -1,7 +1,5 @@
 """Versioning through boto3."""
 
-from __future__ import annotations
-
 import hashlib
 from functools import partial
 from typing import Any

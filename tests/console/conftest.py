@@ -4,8 +4,6 @@ A test fails if a page violates the Content-Security-Policy, throws an uncaught 
 a request to another host.
 """
 
-from __future__ import annotations
-
 import os
 import uuid
 from functools import partial

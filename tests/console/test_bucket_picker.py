@@ -1,7 +1,5 @@
 """Choosing the buckets of a user, group, role or key."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """A bucket's Usage tab and the overview's lists of buckets, on a node that ran on earlier days."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

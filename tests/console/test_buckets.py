@@ -1,7 +1,5 @@
 """The bucket list and a bucket's settings."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.error

@@ -1,7 +1,5 @@
 """The cluster page, on a single node and through failures in `sos demo`."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.request

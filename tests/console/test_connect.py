@@ -1,7 +1,5 @@
 """Real clients run the Connect page's snippets and files, against a node with ``--https true``."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

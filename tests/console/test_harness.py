@@ -1,7 +1,5 @@
 """The browser harness detects what every other test relies on it to detect."""
 
-from __future__ import annotations
-
 from tests.support.browser import Visitor
 
 ORIGIN = "http://127.0.0.1:1"

@@ -1,7 +1,5 @@
 """The pages of users, groups, roles and policies."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import expect
 

@@ -1,7 +1,5 @@
 """The page that creates, limits, rotates and revokes access keys."""
 
-from __future__ import annotations
-
 from playwright.sync_api import expect
 
 from tests.support.browser import visit

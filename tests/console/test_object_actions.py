@@ -1,7 +1,5 @@
 """Finding objects in a long folder, and the actions that must never lose data."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """Browsing, previewing, sharing, restoring and deleting objects in the console."""
 
-from __future__ import annotations
-
 import json
 import re
 import urllib.request

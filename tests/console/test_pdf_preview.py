@@ -1,7 +1,5 @@
 """The preview of a PDF, which the browser's own viewer draws."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

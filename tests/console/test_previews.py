@@ -1,7 +1,5 @@
 """Stepping through previews, and CSV as a table."""
 
-from __future__ import annotations
-
 import re
 
 from playwright.sync_api import expect

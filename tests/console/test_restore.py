@@ -1,7 +1,5 @@
 """Getting objects back, whether a version, a snapshot or the history holds them."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import timedelta

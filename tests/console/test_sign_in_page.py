@@ -1,7 +1,5 @@
 """The sign-in page, and the frame around every page."""
 
-from __future__ import annotations
-
 from playwright.sync_api import expect
 
 from tests.support.browser import visit

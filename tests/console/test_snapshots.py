@@ -1,7 +1,5 @@
 """Browsing a bucket's past, and returning to it."""
 
-from __future__ import annotations
-
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 

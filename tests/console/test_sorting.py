@@ -1,7 +1,5 @@
 """The order of objects and buckets, and the shortcut that starts a search."""
 
-from __future__ import annotations
-
 import re
 
 from playwright.sync_api import expect

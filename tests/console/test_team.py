@@ -1,7 +1,5 @@
 """A named administrator and a user of one bucket work without the root key."""
 
-from __future__ import annotations
-
 import uuid
 from contextlib import closing
 

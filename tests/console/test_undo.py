@@ -1,7 +1,5 @@
 """The Undo button. The boto3 client makes the later writes that an undo must leave alone."""
 
-from __future__ import annotations
-
 import json
 import re
 

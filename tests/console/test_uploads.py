@@ -1,7 +1,5 @@
 """Uploads from the browser: they finish, or they leave nothing behind."""
 
-from __future__ import annotations
-
 import random
 import re
 

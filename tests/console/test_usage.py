@@ -1,7 +1,5 @@
 """The overview's charts, on a node whose file holds a year of past records."""
 
-from __future__ import annotations
-
 import math
 import re
 import time

@@ -1,7 +1,5 @@
 """Kills a blob write at every failpoint, and checks the states that a power loss leaves."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

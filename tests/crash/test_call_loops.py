@@ -3,8 +3,6 @@
 The calls of a first start are sampled.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -4,8 +4,6 @@ The node is the only member, so no peer can restore what it loses. The calls are
 start and the first commits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path

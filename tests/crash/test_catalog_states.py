@@ -9,8 +9,6 @@ the next fdatasync. A power loss during commit k therefore leaves:
 - the meta page of k only if all of those data pages are present.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -5,8 +5,6 @@ Other failpoints of a running cluster are covered by ``test_member_kill`` (membe
 (wiped directories) and ``test_put_failpoints``.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

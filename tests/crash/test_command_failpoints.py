@@ -3,8 +3,6 @@
 A node dies at each failpoint on the command's path, such as between two of its rows.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """Kills a real node at each failpoint of catalog compaction, on a nearly full disk."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

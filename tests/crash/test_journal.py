@@ -4,8 +4,6 @@ A script runs once. After each change, the disk is copied together with the prom
 Each copy then loses power in every way that the disk models, and the journal is reopened.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass

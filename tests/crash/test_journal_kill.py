@@ -1,7 +1,5 @@
 """Kills a subprocess at every failpoint of the journal and vote file, on a real disk."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Kills the leader at each failpoint of a membership change. The next leader completes it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from sos.base.errors import EXIT_REMOVED

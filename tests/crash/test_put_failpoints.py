@@ -4,8 +4,6 @@ All cases share one cluster. Every failpoint is armed at start-up behind a gate,
 case creates. Each node has its own gate directory, so a case chooses which node's process dies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

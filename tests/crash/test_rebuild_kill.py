@@ -1,7 +1,5 @@
 """Kills a subprocess at every failpoint while it resets a damaged member, on a real disk."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

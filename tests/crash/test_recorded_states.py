@@ -4,8 +4,6 @@
 ``scripts/crash_states.py`` tests all states.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests `sos recover` on damaged directories with real files (docs/internals/raft.md)."""
 
-from __future__ import annotations
-
 import errno
 import itertools
 import os

@@ -4,8 +4,6 @@ The real Raft engine receives scripted messages. After each change of its disk, 
 every crash state and asked for its vote.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

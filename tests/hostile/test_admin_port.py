@@ -1,7 +1,5 @@
 """Invalid input, floods and slow clients on the admin port neither stop nor stall the core."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import itertools

@@ -3,8 +3,6 @@
 A refused request must not read or store anything, nor reveal whether a bucket exists (P20).
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import time

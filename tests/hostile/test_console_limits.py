@@ -1,7 +1,5 @@
 """Console requests on the admin port stream freely, but cannot lock out probes."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -3,8 +3,6 @@
 ``CROWD=10000 pytest tests/hostile/test_flood.py`` uses more connections and larger uploads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

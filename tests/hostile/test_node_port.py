@@ -1,7 +1,5 @@
 """Neither unauthenticated clients nor a misbehaving peer can harm a node through its node port."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

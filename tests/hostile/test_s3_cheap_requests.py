@@ -1,7 +1,5 @@
 """A request that is cheap to send must be cheap to process. The tests count work, not time."""
 
-from __future__ import annotations
-
 import asyncio
 import cProfile
 from unittest.mock import create_autospec

@@ -1,7 +1,5 @@
 """A client that disconnects leaves nothing behind, and a key never becomes a file name."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """P18: a gateway stays within its memory budget and frees the memory of finished requests."""
 
-from __future__ import annotations
-
 import json
 import socket
 import ssl

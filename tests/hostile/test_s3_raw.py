@@ -4,8 +4,6 @@ The server refuses ambiguous framing and closes the connection. Slow, idle and e
 few resources, for a limited time. The cost of parsing a document is bounded by its size.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import gzip

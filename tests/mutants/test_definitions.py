@@ -1,7 +1,5 @@
 """Checks that the mutants fit the current code and tests. ``scripts/mutants.py`` runs them."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of the pattern syntax and of the errors for edits that do not apply."""
 
-from __future__ import annotations
-
 import ast
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests of how the runner finds tests, divides ports and decides that a mutant was caught."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Property tests of blob files over arbitrary bodies, chunkings, ranges and corruption."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 from pathlib import Path

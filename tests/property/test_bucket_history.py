@@ -3,8 +3,6 @@
 Batches are tiny, and the steps of tasks, trimming and key rotation interleave with the writes.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import count
 from pathlib import Path

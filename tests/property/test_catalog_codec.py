@@ -1,7 +1,5 @@
 """Decoding is total, and encoded values round-trip."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

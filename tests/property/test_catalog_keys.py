@@ -1,7 +1,5 @@
 """Object keys of any length and content keep their order, and listings page correctly."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Bit flips in the catalog's file. LMDB has no checksums, so a damaged key can hide rows."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import random

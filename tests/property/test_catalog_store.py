@@ -1,7 +1,5 @@
 """Compares the store with a dictionary model, for any command history and any batching."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 

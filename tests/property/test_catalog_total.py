@@ -1,7 +1,5 @@
 """No command can stop the cluster: anything that decodes can be applied to any state."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Transactions, mixed with uploads and version deletes, agree with a model of plain lists."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple

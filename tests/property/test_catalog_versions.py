@@ -1,7 +1,5 @@
 """Compares versioning with a small model: per key, a list of versions with the newest last."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Every parser accepts its input or raises a declared error, in time linear in the size."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

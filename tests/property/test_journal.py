@@ -1,7 +1,5 @@
 """Compares the journal with a list model across crashes, and corrupts each byte of its files."""
 
-from __future__ import annotations
-
 import random
 
 from hypothesis import HealthCheck, given, settings

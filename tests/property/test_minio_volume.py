@@ -1,7 +1,5 @@
 """The volume reader sorts any tree, and rejects any bad metadata within bounded memory."""
 
-from __future__ import annotations
-
 import io
 import json
 import tempfile

@@ -1,7 +1,5 @@
 """The append check makes a follower's log match the leader's and changes only what differs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The aws-chunked decoder gives the same bytes or the same error for any split of its input."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Compares policy evaluation with a naive evaluator that follows the IAM documentation."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -3,8 +3,6 @@
 Run with ``SOS_SIGNATURES=100000`` before a release.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import string

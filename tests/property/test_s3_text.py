@@ -1,7 +1,5 @@
 """Names survive round trips through paths, XML, URL encoding, tokens and metadata."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from urllib.parse import quote, unquote_plus
 

@@ -1,7 +1,5 @@
 """Tests that a run removes its data in bounded time, or reports what it left behind."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Tests that the client reads every valid HTTP/1.1 response and rejects anything else."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from math import inf

@@ -1,7 +1,5 @@
 """Tests the output, report files, exit codes and cleanup of the `sos prove` command."""
 
-from __future__ import annotations
-
 import asyncio
 import fcntl
 import json

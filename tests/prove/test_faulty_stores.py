@@ -2,8 +2,6 @@
 garbage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import time

@@ -1,7 +1,5 @@
 """Tests the verdict on acknowledged writes that the final read cannot retrieve."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests that a violation is attributed to the right property, and never to a correct response."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.tools.checkers.prove.history import Kind, Op

@@ -2,8 +2,6 @@
 violation for a correct store.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tests that uninformative responses and unchecked histories never yield the verdict "held"."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from functools import partial

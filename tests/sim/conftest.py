@@ -1,7 +1,5 @@
 """Fixtures for tests that play a fixed schedule on simulated nodes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Access settings change repeatedly while simulated nodes fail, under the real authorization."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Coroutine
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Simulated nodes whose disks fail reads, write short, or return corrupt data."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Bucket snapshots, forks and rollbacks, on whole nodes under faults."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.node_sim.faults import Fault

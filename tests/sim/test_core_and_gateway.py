@@ -1,7 +1,5 @@
 """The link between a gateway and its core, and a gateway that has lost its core."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import count
 from typing import Final

@@ -4,8 +4,6 @@ Examples are corruption of a chosen byte, delimited listings, multipart objects,
 races with a PUT.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import aclosing, closing

@@ -1,7 +1,5 @@
 """Raft while its journal and apply run in threads. Each tick also checks the order of indexes."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from functools import partial

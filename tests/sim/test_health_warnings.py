@@ -1,7 +1,5 @@
 """Every node reports the failures and delays that the leader cannot observe itself."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import AsyncGenerator

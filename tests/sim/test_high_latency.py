@@ -1,7 +1,5 @@
 """Simulated nodes with high latency, from a long-distance link or from slow disks."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """An idle core does little, and still reacts promptly."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Accounts and access keys in the core of a simulated node."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """Simulated nodes that were started with different settings."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.status.doctor.diagnosis import diagnose

@@ -1,7 +1,5 @@
 """Random and scripted faults on whole nodes. ``test_seeds.py`` has further random seeds."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from pathlib import Path

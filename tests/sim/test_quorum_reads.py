@@ -4,8 +4,6 @@ A slow clock keeps a node's timeouts from ending a dangerous state, because no c
 safety.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Fixed schedules that check the Raft engine's behaviour in specific situations."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from typing import Any

@@ -3,8 +3,6 @@
 Every seed of whole nodes draws all of its features. ``scripts/simulate.py`` explores new seeds.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Random fault schedules on Raft engines. ``test_seeds.py`` has further seeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.raft_sim.reports import check_runs

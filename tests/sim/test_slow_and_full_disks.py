@@ -1,7 +1,5 @@
 """Simulated nodes whose disks are slow or full. All times are virtual."""
 
-from __future__ import annotations
-
 import errno
 import os
 from dataclasses import replace

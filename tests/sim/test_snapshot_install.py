@@ -1,7 +1,5 @@
 """A node installs a catalog snapshot while its gateway serves reads."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import shutil

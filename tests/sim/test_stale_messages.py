@@ -1,7 +1,5 @@
 """Messages that are older than the state of their receiver."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Simulated nodes under the real supervisor, with failed syncs and killed gateways."""
 
-from __future__ import annotations
-
 import signal
 from functools import partial
 from typing import Any, Final

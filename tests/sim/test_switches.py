@@ -4,8 +4,6 @@ A switch turns off one hook. Where the hook fixes a known defect of unmodified P
 schedule reproduces that defect. See ``sos.raft.engine``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Bank transfers and consumers of the change feed, on whole nodes under faults."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

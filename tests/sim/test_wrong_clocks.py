@@ -1,7 +1,5 @@
 """Simulated nodes whose wall clocks are wrong."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.support.crash.calls import Run

@@ -1,7 +1,5 @@
 """A real blob directory, as one process sees it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from pathlib import Path

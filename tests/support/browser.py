@@ -1,7 +1,5 @@
 """Drives the system's Chromium with Playwright, and records what the console must never do."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

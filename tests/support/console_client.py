@@ -1,7 +1,5 @@
 """A client of the console's HTTP API that keeps the cookie and the CSRF token, as the page does."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

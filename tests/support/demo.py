@@ -1,7 +1,5 @@
 """Runs `sos demo` for the browser tests and for scripts/screenshots.py."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

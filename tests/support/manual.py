@@ -1,7 +1,5 @@
 """Finds the code blocks of the manual."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from dataclasses import dataclass

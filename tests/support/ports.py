@@ -1,7 +1,5 @@
 """The range of ports that a test run may use."""
 
-from __future__ import annotations
-
 import os
 
 # With MINIO_BROWSER=off, MinIO takes this port for that of its console, and refuses to start.

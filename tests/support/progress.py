@@ -1,7 +1,5 @@
 """Progress output for long runs: one line per minute on standard error."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

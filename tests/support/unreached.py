@@ -1,7 +1,5 @@
 """The error for a test that failed before it reached the behaviour under test."""
 
-from __future__ import annotations
-
 
 class Unreached(AssertionError):
     """A node failed to start or exited, a fault could not be injected, or a wait timed out.

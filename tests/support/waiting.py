@@ -1,7 +1,5 @@
 """Waits for a condition, and fails the test at a deadline."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -26,8 +26,6 @@ After a 507, the client keeps the snapshot itself, and uses these calls.
 - ``export.original`` (row key, corrupt value): Another member's row of an inline body, or nil.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager

@@ -19,8 +19,6 @@ answer to the signed request.
 - Kind 6, heartbeat: Empty. The node sends one first, and then every 5 seconds during a call.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import hmac

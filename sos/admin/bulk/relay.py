@@ -4,8 +4,6 @@ The gateway first receives one line of JSON with the signed request. It derives 
 from that request and the root secret, so the admin process cannot read what it relays.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Final, cast

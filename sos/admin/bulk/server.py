@@ -4,8 +4,6 @@ The server has its own private socket, to which only the admin process connects.
 reach it. A session carries one call at a time, and ends when its root key is revoked or replaced.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Reads the snapshot of an export, on the node or on the client that has downloaded it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Final

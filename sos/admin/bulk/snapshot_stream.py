@@ -5,8 +5,6 @@ cannot reuse pages meanwhile, so every commit enlarges the catalog. The stream t
 half of the space above the floor is gone, long before the node would refuse log entries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from concurrent.futures import ThreadPoolExecutor

@@ -11,8 +11,6 @@ floor, below which a node refuses log entries. If the journal or the catalog tak
 margin, gateway 0 deletes the file. A client without a file gets a stream (``snapshot_stream``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

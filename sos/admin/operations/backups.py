@@ -1,7 +1,5 @@
 """Operations of a backup, a restore and an import: GC holds, lifecycle pauses, bulk sessions."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct

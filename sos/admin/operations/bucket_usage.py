@@ -1,7 +1,5 @@
 """Operations that read the usage records of buckets."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from sos.admin.operations.buckets import ExistingBucket

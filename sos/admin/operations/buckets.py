@@ -1,7 +1,5 @@
 """Operations that manage the buckets of every account."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -1,7 +1,5 @@
 """The `code` of an error reply. Programs branch on it, and never on the message."""
 
-from __future__ import annotations
-
 import enum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Operations that compact a member's catalog and report the progress."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Struct

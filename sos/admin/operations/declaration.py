@@ -1,7 +1,5 @@
 """What an admin operation declares, and the types that several topics share."""
 
-from __future__ import annotations
-
 import enum
 import json
 from dataclasses import KW_ONLY, dataclass

@@ -1,7 +1,5 @@
 """Operations that list, add, drain and remove the disks of the node that receives the request."""
 
-from __future__ import annotations
-
 import os
 from typing import Annotated
 

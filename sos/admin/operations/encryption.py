@@ -1,7 +1,5 @@
 """Operations that set the default encryption, and rotate the master key and the cluster key."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct, field

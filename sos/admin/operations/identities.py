@@ -1,7 +1,5 @@
 """Operations that run IAM actions for the operator, and explain access decisions."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct, field

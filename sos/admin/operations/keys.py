@@ -1,7 +1,5 @@
 """Operations that manage access keys and accounts."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final, TypedDict
 

@@ -1,7 +1,5 @@
 """Operations that change the members of the cluster, and how many of them store each blob."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """Operations that manage this cluster's mirrors."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypedDict
 
 from msgspec import Meta, Struct

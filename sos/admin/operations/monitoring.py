@@ -1,7 +1,5 @@
 """The operation that returns the findings which the public status must not show."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from sos.admin.operations.declaration import Audit, NoArguments, Operation

@@ -1,7 +1,5 @@
 """How an operation declares the buckets that it touches, and its equivalent S3 actions."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from typing import Final

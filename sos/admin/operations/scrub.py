@@ -1,7 +1,5 @@
 """Operations that start a scrub and report its progress and findings."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

@@ -5,8 +5,6 @@ clear text, as the attribute NAME. The node accepts that text in JSON only if th
 field with the JSON name NAME, which an earlier release has documented.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from typing import Final

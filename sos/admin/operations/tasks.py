@@ -1,7 +1,5 @@
 """Operations that list and cancel the cluster's stepwise work."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta, Struct

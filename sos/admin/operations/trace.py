@@ -1,7 +1,5 @@
 """The operation that `sos trace` polls."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec import Struct

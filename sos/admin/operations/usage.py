@@ -1,7 +1,5 @@
 """The operation that returns the whole store's usage records."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct

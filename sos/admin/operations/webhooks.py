@@ -1,7 +1,5 @@
 """Operations that register the targets of event notifications."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import field
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """The routes of a backup, a restore and an import: GC holds, lifecycle pauses, bulk sessions."""
 
-from __future__ import annotations
-
 from sos.admin.bulk.frames import PROTOCOL
 from sos.admin.operations import backups as ops
 from sos.admin.operations.declaration import Changed, Empty, NoArguments, Page

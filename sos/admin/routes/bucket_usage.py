@@ -1,7 +1,5 @@
 """The routes that report the size and the growth of buckets."""
 
-from __future__ import annotations
-
 from sos.admin.bucket_ranking import rank
 from sos.admin.operations import bucket_usage as ops
 from sos.admin.operations.buckets import ExistingBucket

@@ -1,7 +1,5 @@
 """The routes that manage the buckets of every account."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from sos.admin.operations import buckets as ops

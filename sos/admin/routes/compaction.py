@@ -1,7 +1,5 @@
 """The routes that compact a member's catalog and report the progress."""
 
-from __future__ import annotations
-
 from sos.admin.messages import JsonObject
 from sos.admin.operations import compaction as ops
 from sos.admin.operations.declaration import Started

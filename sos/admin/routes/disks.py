@@ -1,7 +1,5 @@
 """The routes that list, add, drain and remove the disks of the node that receives the request."""
 
-from __future__ import annotations
-
 from sos.admin.operations import disks as ops
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES

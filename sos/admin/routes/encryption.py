@@ -1,7 +1,5 @@
 """The routes that set the default encryption, and rotate the master key and the cluster key."""
 
-from __future__ import annotations
-
 from sos.admin.messages import JsonObject
 from sos.admin.operations import encryption as ops
 from sos.admin.operations.declaration import Changed, NoArguments

@@ -1,7 +1,5 @@
 """The routes that run IAM actions for the operator, and explain access decisions."""
 
-from __future__ import annotations
-
 from sos.admin.messages import Response, error_response
 from sos.admin.operations import identities as ops
 from sos.admin.routes.table import ROUTES

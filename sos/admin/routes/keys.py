@@ -1,7 +1,5 @@
 """The routes that manage access keys and accounts."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import asdict
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The routes that change the members of the cluster, and how many of them store each blob."""
 
-from __future__ import annotations
-
 from sos.admin.messages import JsonObject, Response, error_response, json_response
 from sos.admin.operations import members as ops
 from sos.admin.operations.declaration import NoArguments

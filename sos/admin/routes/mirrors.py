@@ -1,7 +1,5 @@
 """The routes that manage this cluster's mirrors. No error message quotes a URL or a key."""
 
-from __future__ import annotations
-
 from functools import partial
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """Probes, status, metrics and the challenge for signed requests, and root's findings."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from importlib import import_module

@@ -1,7 +1,5 @@
 """The routes that start a scrub and report its progress and findings."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.admin.messages import JsonObject, Response, json_response

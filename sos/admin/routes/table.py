@@ -1,7 +1,5 @@
 """The table that gives every operation its handler."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.admin.routing import RouteTable

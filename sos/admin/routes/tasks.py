@@ -1,7 +1,5 @@
 """The routes that list and cancel the cluster's stepwise work."""
 
-from __future__ import annotations
-
 from sos.admin.messages import JsonObject
 from sos.admin.operations import tasks as ops
 from sos.admin.routes.table import ROUTES

@@ -1,7 +1,5 @@
 """The route that `sos trace` polls."""
 
-from __future__ import annotations
-
 import msgspec
 from msgspec.structs import asdict
 

@@ -1,7 +1,5 @@
 """The route that returns the whole store's usage records."""
 
-from __future__ import annotations
-
 from sos.admin.console_messages import CLUSTER_ACTION
 from sos.admin.messages import Response, error_response
 from sos.admin.operations import usage as ops

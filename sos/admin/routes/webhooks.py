@@ -3,8 +3,6 @@
 No error message quotes a URL or a secret.
 """
 
-from __future__ import annotations
-
 from sos.admin.operations import webhooks as ops
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.routes.table import ROUTES

@@ -3,8 +3,6 @@
 No IAM action needs a case here. ``effects`` then checks each change against the authorizer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """The core's side of a backup, a restore and an import: GC holds and lifecycle pauses."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Lists who has access to one bucket. It pauses often, because Raft shares the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Hashable, Iterator, Sequence

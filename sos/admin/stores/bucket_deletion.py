@@ -1,7 +1,5 @@
 """Deletes a bucket, if asked with everything in it, in steps of bounded size."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Applies the explicit Denies on buckets to the operations of named administrators."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any, assert_never
 

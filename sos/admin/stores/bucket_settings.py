@@ -1,7 +1,5 @@
 """Describes every declared setting of a bucket in words."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import compress
 from typing import Final, NamedTuple

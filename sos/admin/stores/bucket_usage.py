@@ -1,7 +1,5 @@
 """Reports how buckets have grown, from the catalog's counters and the members' usage records."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Lists, creates and configures the buckets of every account."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from functools import partial

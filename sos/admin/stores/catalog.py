@@ -1,7 +1,5 @@
 """The operator's access to buckets in the catalog: linearizable reads, and writes as the owner."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Lets the operator declare that the clock is right, and shows what that would make due."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterator

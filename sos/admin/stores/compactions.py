@@ -1,7 +1,5 @@
 """Serves the admin routes that start a compaction on a member and report its progress."""
 
-from __future__ import annotations
-
 from sos.admin.operations.compaction import CompactionRow
 from sos.base.errors import Conflict, NotFound
 from sos.catalog.schema.model import NodeId

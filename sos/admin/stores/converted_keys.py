@@ -1,7 +1,5 @@
 """The finding of `sos doctor` on converted keys that LDAP or etcd had overruled in MinIO."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

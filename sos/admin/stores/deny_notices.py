@@ -1,7 +1,5 @@
 """Builds the notices about the Denies that a deleted or recreated user or role leaves behind."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 It yields to the event loop after each decision, because Raft shares that loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

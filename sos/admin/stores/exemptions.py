@@ -1,7 +1,5 @@
 """Opts buckets out of erasure coding, and follows the jobs that mark their existing blobs."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -3,8 +3,6 @@
 This module imports the policy language and aiohttp, so the core loads it on first use.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Runs IAM actions for the operator, and explains decisions. The core imports this on first use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import msgspec

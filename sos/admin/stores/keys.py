@@ -1,7 +1,5 @@
 """Manages accounts and access keys through the Raft log, for `sos account` and `sos key`."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import NamedTuple, TypedDict

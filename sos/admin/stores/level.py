@@ -1,7 +1,5 @@
 """Notices that an admin request has raised the feature level, whichever command did that."""
 
-from __future__ import annotations
-
 from sos.base.features import LEVEL
 from sos.base.reporting.level_notice import encode_rise
 from sos.cluster.local_member import LocalMember

@@ -1,7 +1,5 @@
 """The catalog's side of console and administrator logins. The core imports this on first use."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from functools import partial

@@ -1,7 +1,5 @@
 """What the rows of the mirror routes say about protection."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 This module imports aiohttp, so the core loads it on first use.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Sequence

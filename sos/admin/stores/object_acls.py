@@ -1,7 +1,5 @@
 """Searches a bucket for objects with ACLs. It pauses often, because Raft shares the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final

@@ -3,8 +3,6 @@
 It pauses often, because Raft shares the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from functools import partial

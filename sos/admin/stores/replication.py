@@ -1,7 +1,5 @@
 """Shows, checks and changes the replicas, the erasure scheme and their delays."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Iterable, Sequence

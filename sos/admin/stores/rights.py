@@ -1,7 +1,5 @@
 """Reports what identities and keys may do. It pauses often, because Raft shares the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import Final

@@ -1,7 +1,5 @@
 """The notes of `sos doctor` on what holds the space of a nearly full store. They name buckets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from heapq import nlargest

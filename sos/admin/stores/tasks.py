@@ -1,7 +1,5 @@
 """Lists the cluster's stepwise work, and cancels rollbacks and forks of any account."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Merges the usage records of all members into one report about the whole store."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

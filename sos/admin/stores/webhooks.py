@@ -1,7 +1,5 @@
 """Manages the registry of webhooks through the Raft log, for `sos webhook`."""
 
-from __future__ import annotations
-
 import base64
 import json
 import secrets

@@ -5,8 +5,6 @@ them. Name constraints (RFC 5280 4.2.1.10) keep a stolen authority from signing 
 The keys are P-256, because browsers do not accept Ed25519.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta

@@ -3,8 +3,6 @@
 Ed25519 signatures are deterministic, so every node derives the same bytes from the same secret.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Wraps ``cryptography``: AES-GCM, AES-SIV, ChaCha20-Poly1305 and certificate fields. Pure."""
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Wraps ``cryptography`` for encrypted files: scrypt (RFC 7914) and AES-256-GCM. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from cryptography.exceptions import InvalidTag

@@ -4,8 +4,6 @@ A master key is named by its id, which is derived from the key and reveals nothi
 is thus also the check value that tells a wrong key from the right one.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from cryptography.exceptions import InvalidTag

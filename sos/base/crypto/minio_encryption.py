@@ -5,8 +5,6 @@ The header holds the stream's key, which is sealed with the KMS key and bound to
 Until April 2021, MinIO encrypted with the root login instead, and later releases still read that.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import re

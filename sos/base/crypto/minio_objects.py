@@ -7,8 +7,6 @@ All ciphertext has the format DARE 2.0: packages of a header, up to 64 KiB and a
 a version, a cipher, the length minus 1, and a nonce whose first bit marks the last package.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Iterable, Iterator
 from typing import Final

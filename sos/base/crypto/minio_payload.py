@@ -4,8 +4,6 @@ A payload is a salt, an algorithm byte and a nonce, followed by pieces of 16 KiB
 The key is derived from the caller's secret key, which takes 64 MiB and blocks the thread.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The policy actions that let a user administer the cluster or deploy a website. Pure."""
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

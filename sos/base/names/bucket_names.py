@@ -1,7 +1,5 @@
 """The rules for bucket names, and the ways in which users write them. Pure."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

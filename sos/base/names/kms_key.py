@@ -4,8 +4,6 @@ No object stores the name. An ``aws:kms`` object belongs to the store that holds
 that store's present name, also after a rotation, a restore or a failover.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """How a bucket that drops leading slashes reads keys and the resources of policies. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

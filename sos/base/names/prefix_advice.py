@@ -1,7 +1,5 @@
 """Guesses what a person meant by a key prefix that is probably a mistake. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import unquote

@@ -1,7 +1,5 @@
 """The roles that a member can have. See docs/internals/raft.md, "Roles". Pure."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 

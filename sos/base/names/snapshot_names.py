@@ -1,7 +1,5 @@
 """The names of bucket snapshots, and the aliases under which S3 clients read them. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A node adds the rise to its response, and a client passes it to ``announce_rise`
 See docs/operating/upgrades.md.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import Final

@@ -1,7 +1,5 @@
 """Formats a log line for a person to read. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Each process keeps its metrics as plain numbers. At a scrape, the core collects 
 gateways, and only then imports the Prometheus client.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Marks lines on stderr with their priority, if stderr is systemd's journal. See sd-daemon(3)."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Final, TextIO

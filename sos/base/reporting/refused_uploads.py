@@ -1,7 +1,5 @@
 """A gateway's report that it refuses uploads, which its core passes to the leader. Pure."""
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 

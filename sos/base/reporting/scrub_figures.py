@@ -1,7 +1,5 @@
 """What a scrub reports, from the worker to `GET /scrub`."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 

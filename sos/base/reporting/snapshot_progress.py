@@ -1,7 +1,5 @@
 """The progress of a catalog snapshot transfer, as reported to peers and in the status. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.base.limits import MIB

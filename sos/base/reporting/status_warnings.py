@@ -1,7 +1,5 @@
 """The warnings in a node's status. Programs go by a warning's code, not by its text. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from enum import StrEnum

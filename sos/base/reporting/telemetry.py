@@ -9,8 +9,6 @@ A line has a stable dotted event name, and values appear only as fields, as in
 - ``info``: one line per request and per state change.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import io

@@ -5,8 +5,6 @@ answers with a ``Batch``: the matching requests that it has finished since the p
 Nothing is resent. The command detects every loss from the counter in the next batch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Final
 

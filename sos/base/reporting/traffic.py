@@ -1,7 +1,5 @@
 """The S3 traffic of some period, as the usage records keep it. Pure."""
 
-from __future__ import annotations
-
 from operator import add, sub
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Operator advice that the messages of several packages share. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 # For a node that has lost its durable Raft state and does not rebuild automatically.

@@ -1,7 +1,5 @@
 """Decodes base64 that users wrote. Pure."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 
 

@@ -1,7 +1,5 @@
 """Parses and formats the durations that people type and read. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ Stored policies hold such times as text, and all releases must read them alike. 
 Python refuse some of them, such as "14.00", and accept others, such as "24:00".
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from typing import Final

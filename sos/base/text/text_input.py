@@ -1,7 +1,5 @@
 """Decodes and trims text that a person saved or typed. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 BYTE_ORDER_MARK: Final = "\ufeff"

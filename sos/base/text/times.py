@@ -3,8 +3,6 @@
 ``parse_any_form`` alone reads "14.30" as 14:00, and "2027-01-05+02:00" as two o'clock.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from typing import Final

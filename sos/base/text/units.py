@@ -1,7 +1,5 @@
 """Parses sizes, and formats sizes and counts. All text output uses binary units. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Constraints on text whose errors describe the expected form in words. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Meta

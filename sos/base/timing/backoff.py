@@ -1,7 +1,5 @@
 """Exponential back-off, for loops that sleep and for components that are polled. Pure."""
 
-from __future__ import annotations
-
 import math
 
 

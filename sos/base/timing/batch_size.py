@@ -4,8 +4,6 @@ All later requests wait while a command is applied. A key takes microseconds if 
 cached, and several seeks if it is not, so no fixed size suits both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from math import inf

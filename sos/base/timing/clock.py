@@ -1,7 +1,5 @@
 """Sources of time and of ids. They are injected so that tests and the simulator control them."""
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

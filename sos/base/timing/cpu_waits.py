@@ -8,8 +8,6 @@ a disk call is therefore measured in running time, which stands still while the 
 tools and simulations.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A bounded table of state that is kept for a remote party only while it keeps asking."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 A node is ready up to half a second before its new cluster adopts a level.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -7,8 +7,6 @@ and ``PeerExchange.reporting_progress`` on the blob port.
 A loop polls a ``ProgressDeadline``. A task that awaits the work uses ``progress_timeout``.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from math import inf

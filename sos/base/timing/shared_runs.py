@@ -1,7 +1,5 @@
 """Lets concurrent callers share one run of a coroutine, without ever giving them an old result."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from math import inf

@@ -26,8 +26,6 @@ unfinished calls, in units of half a second. It stretches only the deadlines of 
 a disk, up to 50 s, and never the timeouts of heartbeats and elections.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

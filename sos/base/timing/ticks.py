@@ -1,7 +1,5 @@
 """Aligns periodic work, so that the timers of an idle process share their wake-ups."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Final

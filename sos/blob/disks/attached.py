@@ -3,8 +3,6 @@
 Each disk has a guard, which keeps its errors and hangs away from the rest of the gateway.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Verifies replicas for scrub, on whichever disk they are."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, suppress
 

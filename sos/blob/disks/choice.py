@@ -4,8 +4,6 @@ Disks fill in proportion to their free space, so the weights keep their ratios. 
 usually finds the blob on the first disk that it asks.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import os

@@ -7,8 +7,6 @@
 A node that has only its data directory has none of these files.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -8,8 +8,6 @@ holds the GIL, copies its input and adds a header. The code detects no damage, s
 verified bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 from collections.abc import Callable, Iterator, Sequence

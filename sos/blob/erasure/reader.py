@@ -11,8 +11,6 @@ All other reads proceed slice by slice, with a few blocks in memory for each ope
 data fragments lost, they read ``1 + L * (K - 1) / K`` times the blob's size.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing

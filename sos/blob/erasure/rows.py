@@ -8,8 +8,6 @@ Parity itself is verified before it is stored. A fragment that is decoded from s
 also match its checksum in the catalog before its last piece is sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """Writes the fragments of one upload in parallel, with short timeouts because a client waits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager

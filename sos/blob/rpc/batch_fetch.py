@@ -5,8 +5,6 @@ that the holder cannot supply is omitted and then pulled by itself. The same hap
 runs an older release without this route.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence

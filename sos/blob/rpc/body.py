@@ -1,7 +1,5 @@
 """Reads the body of a request or response on the blob port. Client and server both use it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator
 from typing import Final
 

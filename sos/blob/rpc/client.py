@@ -5,8 +5,6 @@ handshakes meet their deadline. A request whose pooled connection turns out to b
 repeated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import Counter, defaultdict

@@ -3,8 +3,6 @@
 Bodies are received, or decrypted, directly into aligned buffers that direct I/O can write from.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections import deque

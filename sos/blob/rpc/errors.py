@@ -1,7 +1,5 @@
 """Errors of calls to another member's blob port."""
 
-from __future__ import annotations
-
 from sos.base.errors import Corruption, Unavailable
 
 

@@ -4,8 +4,6 @@ With TLS, the client sends the claim of ``sos.peer.handshake``. Without TLS, the
 in ``sos.peer.compat.blob`` carries the same facts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

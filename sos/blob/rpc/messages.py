@@ -5,8 +5,6 @@ frames, each with a checksum, and then an END frame with the length and checksum
 New fields are only appended to a frame, where an older reader ignores them.
 """
 
-from __future__ import annotations
-
 import struct
 from enum import IntEnum
 from typing import Final

@@ -6,8 +6,6 @@ replicas. ``DriveCaches`` also depends on it, because it opens the file again fo
 See docs/internals/blob-lifecycle.md, "Pins".
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ restarts at a reboot, so a pin that expires more than ``PIN_S`` from now is from
 is ignored.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -9,8 +9,6 @@ STORED frame lists ``[number, status, text]``. If the channel closes, or an olde
 the route, the blobs are streamed instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

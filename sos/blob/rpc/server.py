@@ -21,8 +21,6 @@ Routes (the targets of REQUEST frames)::
 Other modules register further routes with ``add_route``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable

@@ -4,8 +4,6 @@ The replicas share their waits for the disk, and each gets the usual durability.
 a batch of resync, so that job yields the CPU after each step and leaves nothing in the page cache.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress

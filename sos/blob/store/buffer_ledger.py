@@ -8,8 +8,6 @@ a reference cycle, which an idle process may never collect, and all uploads woul
 Releasing a hold never makes the memory reusable, so a mistake here cannot corrupt a body.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -7,8 +7,6 @@ Reuse is safe because memory returns to the pool only when no view of it is left
 on when that happens: ``buffer_ledger`` counts the buffers of uploads.
 """
 
-from __future__ import annotations
-
 import ctypes
 import io
 from typing import Final

@@ -8,8 +8,6 @@ The reader uses ``RESOLVE_CACHED``, ``O_NOATIME``, ``cachestat`` and ``RWF_NOWAI
 Linux 5.12 and ext4, XFS or Btrfs.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import OrderedDict
 from contextlib import closing

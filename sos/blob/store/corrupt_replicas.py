@@ -1,7 +1,5 @@
 """Quarantines corrupt local replicas in the background, after a read has found them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 Several gateways share the directory, so no state that another process needs is kept in memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from bisect import bisect_right

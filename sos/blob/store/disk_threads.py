@@ -1,7 +1,5 @@
 """A bounded thread pool for blocking disk I/O that reports fatal errors immediately."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future

@@ -5,8 +5,6 @@ disks is durable on the new one before it leaves the old one. A lookup that find
 asks once more, and cannot miss the blob twice.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress

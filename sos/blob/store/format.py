@@ -10,8 +10,6 @@ The metadata follows the body for two reasons: a stream's length is unknown at i
 I/O needs the blocks at multiples of 1 MiB. All integers are big-endian.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from array import array

@@ -10,8 +10,6 @@ If a sync fails, no blob of the group is acknowledged. If a group runs out of sp
 each of its blobs is tried alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from functools import partial

@@ -1,7 +1,5 @@
 """Pages through the sorted ids of all blob files of a node."""
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections import deque

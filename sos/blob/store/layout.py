@@ -12,8 +12,6 @@ The 256 directories are created at formation, because creating one on demand wou
 its parent to a write. Two levels (65,536 directories) would cost seconds and 258 MiB.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Final
 

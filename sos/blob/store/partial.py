@@ -4,8 +4,6 @@ These files are not synced, and a power loss may corrupt them. The pull that res
 the whole blob against the catalog.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 

@@ -7,8 +7,6 @@ Files are named ``NUMBER.ID``. The files of one blob are numbered from 1 without
 be found without listing the directory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Reads blob files. No byte is returned before the checksum of its block is verified."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ slices, so that the caller can throttle between them. ``ReplicaChecker`` runs th
 in dedicated threads, so that scrub does not delay requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Generator, Iterator, Sequence
 from enum import Enum
 from threading import Lock

@@ -1,7 +1,5 @@
 """Writes one blob to the local disk. The result is a durable file or no file at all."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections import deque

@@ -3,8 +3,6 @@
 ``sos verify`` runs this in a child process, because damaged pages can crash LMDB with a signal.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from collections.abc import Callable

@@ -5,8 +5,6 @@ marker makes the next start check the catalog whatever its size. Markers are onl
 writing one can fail.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 from contextlib import suppress

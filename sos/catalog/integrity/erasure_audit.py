@@ -1,7 +1,5 @@
 """Audits the rows of fragments against their parents, and the index of encodable blobs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from sos.base.errors import Corruption

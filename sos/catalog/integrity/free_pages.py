@@ -8,8 +8,6 @@ A walk in key order would cost a seek for each page. This one reads each level o
 the large values, in file order. It does not depend on the page cache.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 import sys

@@ -1,7 +1,5 @@
 """Audits before-images, snapshots and mirrors against their indexes and the buckets' counters."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Final

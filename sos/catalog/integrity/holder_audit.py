@@ -1,7 +1,5 @@
 """Audits the index of blobs by holder set against the blob rows."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Audits the identity tables: each record has its index entries, and each entry its record."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.catalog.schema.keys import PREFIX_BYTES

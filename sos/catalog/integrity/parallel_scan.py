@@ -6,8 +6,6 @@ checksum, the order of the rows, and that they lie in the key range that the bra
 their leaf, so that a search finds them.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import deque

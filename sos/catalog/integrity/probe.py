@@ -14,8 +14,6 @@ record and accounts for every page, because a damaged page can hide rows silentl
 reads the first row of each table.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import closing, suppress

@@ -12,8 +12,6 @@ switching to it, and prints a ``CatalogRepairResult`` as JSON. As with ``probe``
 process with a signal.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator, Sequence

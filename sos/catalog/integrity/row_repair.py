@@ -3,8 +3,6 @@
 No log entry is needed. The row gets its original bytes back, so no digest changes.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.errors import Corruption, CorruptRow

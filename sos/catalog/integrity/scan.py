@@ -3,8 +3,6 @@
 Millions of records would block this interpreter, and damaged pages can crash LMDB with a signal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

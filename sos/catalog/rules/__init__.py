@@ -8,8 +8,6 @@ so that replicas cannot diverge.
 Read ``view`` first: it defines what a rule can read and write. Then read ``object``.
 """
 
-from __future__ import annotations
-
 # Importing a module registers its rules.
 from sos.catalog.rules import (  # noqa: F401
     access_keys,

@@ -1,7 +1,5 @@
 """The rules for access keys and accounts. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey

@@ -10,8 +10,6 @@ inline bodies from its snapshot, and resync neither repairs nor moves the replic
 blob. Ending a hold needs a log entry, so it waits while a majority of the disks is full.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for

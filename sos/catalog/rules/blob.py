@@ -1,7 +1,5 @@
 """The rules for blobs: registration, reference counts, holders and the GC watermark. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import groupby
 

@@ -1,7 +1,5 @@
 """The rules for buckets. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final, Protocol
 

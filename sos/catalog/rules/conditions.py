@@ -8,8 +8,6 @@ ConditionalRequestConflict. It gets one if its condition holds, but the key's cu
 changed since the upload was created.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.schema.model import CopySourceCondition, ObjectRecord, WriteCondition

@@ -8,8 +8,6 @@ could list a file that is about to be unlinked.
 ``tests/support/models/drops.py`` shows what goes wrong without each rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

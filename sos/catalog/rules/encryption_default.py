@@ -4,8 +4,6 @@ A gateway encrypts by the default in its local view, which may be stale. Apply t
 new object and each part against the default at its own log position.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from sos.catalog.rules.registry import rule_for

@@ -3,8 +3,6 @@
 ``tests/support/models/erasure.py`` shows what goes wrong without each rule.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

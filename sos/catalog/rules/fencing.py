@@ -3,8 +3,6 @@
 A change of access takes effect at its own log position, also for requests that began before it.
 """
 
-from __future__ import annotations
-
 from sos.catalog.rules.identity_reader import identity_state
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccountId

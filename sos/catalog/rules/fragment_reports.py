@@ -1,7 +1,5 @@
 """The rules for the part of a replica report that concerns encoded blobs and fragments. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.redundancy import Redundancy

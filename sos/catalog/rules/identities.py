@@ -5,8 +5,6 @@ unchanged. It also maintains the index, and the revision counters that make requ
 permissions fail.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 from typing import Any, Final, NamedTuple

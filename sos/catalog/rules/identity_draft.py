@@ -1,7 +1,5 @@
 """Collects changes of identities into one compare-and-swap command. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import islice
 from typing import Any, cast

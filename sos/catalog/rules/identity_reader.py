@@ -1,7 +1,5 @@
 """Lookups and listings of identities in a view. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final

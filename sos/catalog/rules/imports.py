@@ -12,8 +12,6 @@ back the newer ones of its key. An import gets no default retention. A client's 
 leaves no trace, so a later import copies that version again.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Exactly-once execution of a client's call across its retries. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.limits import INVOCATION_KEPT_MS

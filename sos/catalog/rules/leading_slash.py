@@ -9,8 +9,6 @@ keys without the slash, and no request can change the setting while the owner's 
 A copy of a bucket still takes the setting from its original: see ``copy_slash_obstacle``.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from fnmatch import fnmatchcase

@@ -5,8 +5,6 @@ scan's clock reading and from the rules, tags and versions at this log position.
 the scan are therefore respected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final, Literal
 

@@ -10,8 +10,6 @@ The formation record never changes, because new members build their catalogs fro
 secret stays wrapped by the first key, which is not needed once that key is retired.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey

@@ -24,8 +24,6 @@ second Complete with the same parts returns the first result, even if the key ha
 An Abort succeeds and deletes nothing.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass

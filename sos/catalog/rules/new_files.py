@@ -1,7 +1,5 @@
 """The conditions for registering new blob files, shared by uploads, encoding and repair. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from sos.catalog.rules.placement import placement_policy

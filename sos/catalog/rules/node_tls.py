@@ -1,7 +1,5 @@
 """The rules for requiring TLS between nodes, and for the phases of a cluster key rotation. Pure."""
 
-from __future__ import annotations
-
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow
 from sos.catalog.schema.commands import AdvanceKeyRotation, Position, RequireTls

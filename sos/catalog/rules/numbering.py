@@ -1,7 +1,5 @@
 """The rule that skips numbers (see ``sos.catalog.schema.numbering``). Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for

@@ -4,8 +4,6 @@ Checks run in S3's order: the access key, the bucket, the preconditions and then
 is checked last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The rules for the placement policy, and for the rebalancing pass that follows it. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for

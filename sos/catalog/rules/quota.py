@@ -4,8 +4,6 @@ A write is rejected if it increases an amount and leaves that amount above its l
 is over its quota therefore still accepts an overwrite that is no larger. Deletes are never checked.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.registry import rule_for

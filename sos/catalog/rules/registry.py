@@ -1,7 +1,5 @@
 """Maps each command to its rule. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

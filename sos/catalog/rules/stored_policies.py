@@ -1,7 +1,5 @@
 """Lists the policies that a catalog holds, of every kind. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Reads the rows of tasks, and says what a running task or a mirror forbids. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -14,8 +14,6 @@ and the quota. Every check sees the state before the transaction.
   overflowed would stop every node.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import assert_never
 

@@ -6,8 +6,6 @@ Below ``LEVEL_TRUSTED_TIME`` the catalog has no trusted time, and each function 
 argument.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, cast
 

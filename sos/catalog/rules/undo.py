@@ -10,8 +10,6 @@ undone only while it is the last change of the key. Clocks and ETags play no par
 - If one log entry changed the key twice, the id is ambiguous, and the key counts as changed.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from sos.catalog.rules.conditions import key_allows

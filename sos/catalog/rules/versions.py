@@ -11,8 +11,6 @@ which of them is the null version.
 - A delete with a version id is permanent, and succeeds if the version is already gone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final

@@ -4,8 +4,6 @@
 against a read view before a command is proposed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Protocol
 

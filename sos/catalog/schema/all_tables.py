@@ -106,8 +106,6 @@ The tables are listed below as "name (key): value".
 - ``rebalance_pass`` (one row): The position of the rebalancing pass.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.catalog.schema import keys, records

@@ -3,8 +3,6 @@
 See docs/internals/blob-lifecycle.md, "Holds".
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from sos.base.values import value

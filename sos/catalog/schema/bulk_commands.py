@@ -1,7 +1,5 @@
 """Recognizes the commands that can touch many rows, at a fraction of the cost of decoding. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final

@@ -5,8 +5,6 @@ a decoder accepts every released version, and equal values have equal bytes. Dec
 ``PackingError``, because their input can come from a damaged disk or an untrusted socket.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace

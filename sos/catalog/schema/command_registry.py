@@ -4,8 +4,6 @@ A new command needs one line in ``COMMAND_REGISTRY`` below. The tags of the comm
 level 20 are in ``released``. A tag is below 128, and is never reused.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final, NamedTuple, get_args
 

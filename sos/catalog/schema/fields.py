@@ -4,8 +4,6 @@ A validator raises ``PackingError``. A value of the wrong shape raises ValueErro
 KeyError, which ``layout.decode_versioned`` converts to ``PackingError``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import lru_cache

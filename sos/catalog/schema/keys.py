@@ -16,8 +16,6 @@ piece and before the next key, so depth-first order is byte order. A pointer's v
 of the node that it points to, and the pointer is deleted when the count reaches zero.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from typing import Final, NamedTuple

@@ -24,8 +24,6 @@ level that is higher than the value needs.
 All of this is derived at import. A type that contains no ``Since`` keeps its base codec unwrapped.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress

@@ -12,8 +12,6 @@ The forms in ``released`` can differ from that order. They give a string of thes
     *name     Surplus items are passed to ``finish`` as ``name``.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence

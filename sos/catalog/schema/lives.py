@@ -4,8 +4,6 @@ A *move* copies a bucket or a cluster: a restore, an import, a fork or a mirror.
 one ``Life`` from this module, and ``all_tables`` derives its lists of tables from that.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.catalog.schema.buckets.bucket_aspects import (

@@ -1,7 +1,5 @@
 """The catalog's ids, records and conditions, as immutable values. Pure."""
 
-from __future__ import annotations
-
 import hmac
 import re
 from dataclasses import replace

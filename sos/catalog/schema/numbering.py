@@ -5,8 +5,6 @@ earlier state repeats its log indexes, and often cannot know that. Its clock doe
 however. The leader therefore skips numbers until they have caught up with the clock.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS

@@ -3,8 +3,6 @@
 ``rows`` describes the format and verifies the checksums. Its functions are also available here.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The results and rejections of commands, and the pages and counters that views return. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import Annotated, NamedTuple

@@ -6,8 +6,6 @@ checksum are trusted. A record with an unknown tag, version or length comes from
 a bug, and is rejected.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Any, Final

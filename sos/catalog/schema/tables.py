@@ -15,8 +15,6 @@ When you add a table:
   fill it in ``tests/unit/catalog/test_table_lives.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

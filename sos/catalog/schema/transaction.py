@@ -3,8 +3,6 @@
 ``commands`` explains the fields that ``Transact`` shares with other commands.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final, NamedTuple
 
 from sos.base.features import LEVEL_TRUSTED_TIME

@@ -4,8 +4,6 @@
 ``sos.catalog.rules.trusted_time``.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Final, NamedTuple
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME

@@ -3,8 +3,6 @@
 The format is that of ``rows``.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final

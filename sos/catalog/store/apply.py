@@ -3,8 +3,6 @@
 Each operation sees the writes of all earlier operations, including those in its own entry.
 """
 
-from __future__ import annotations
-
 import hashlib
 import mmap
 import struct

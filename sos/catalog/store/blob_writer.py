@@ -1,7 +1,5 @@
 """Writes the rows of blobs, inline bodies and missing replicas within one transaction."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from functools import cache

@@ -1,7 +1,5 @@
 """Reads all object records of a bucket in pages: objects, versions and before-images."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final

@@ -1,7 +1,5 @@
 """The core's catalog: the single LMDB writer, with its snapshots and generations."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext

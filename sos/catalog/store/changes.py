@@ -4,8 +4,6 @@ Clients hold cursors, which expire with a recovery or a restore. A position that
 catalog is recovered and restored together with the events, so its holder uses ``read_events``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final

@@ -45,8 +45,6 @@ because the disk may have damaged it. Each invariant names the code that maintai
     the file while the environment is open.
 """
 
-from __future__ import annotations
-
 import struct
 import threading
 import zlib

@@ -1,7 +1,5 @@
 """Reads a node's dropped rows from a view."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 

@@ -4,8 +4,6 @@ The encoder reads only this index, so small, exempt and encoded blobs cost it no
 adds the older blobs, a bounded number in each log entry.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import islice
 

@@ -7,8 +7,6 @@ One process writes and many read. A process opens an environment only once, and 
 is open.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -3,8 +3,6 @@
 The methods touch the disk, so callers run them in a thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace

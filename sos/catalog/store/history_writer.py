@@ -1,7 +1,5 @@
 """Writes the three rows of a before-image: the record, its log entry and its key."""
 
-from __future__ import annotations
-
 from sos.catalog.rules.history.last_tags import place_for_tags
 from sos.catalog.rules.view import AddImage, RemoveImage
 from sos.catalog.schema.keys import PIECE, tree_key

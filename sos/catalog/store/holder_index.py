@@ -12,8 +12,6 @@ replicas. An encoded blob is listed once, under its scheme and its fragments' ho
 follow one of 1,024 rankings, which bounds the number of sets.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The inventory reads every blob row, so this module decodes only a few fields and builds no records.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from msgspec import DecodeError, Raw, Struct

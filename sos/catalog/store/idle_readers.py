@@ -4,8 +4,6 @@ LMDB notes the begin and the end of each read transaction in its mapped lock fil
 reads of an idle node would make the kernel write that file to the disk twice a minute.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from functools import partial

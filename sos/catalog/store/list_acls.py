@@ -1,7 +1,5 @@
 """Scans a bucket for the versions and uploads with their own ACL or owner. No index lists them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

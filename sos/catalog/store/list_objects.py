@@ -4,8 +4,6 @@ The cost is proportional to the entries returned and the deleted keys between th
 with sorted cursors works.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

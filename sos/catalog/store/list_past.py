@@ -1,7 +1,5 @@
 """Lists the deleted and overwritten objects that a bucket's snapshots and history window hold."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Lists multipart uploads in progress, by key in byte order and then by creation."""
 
-from __future__ import annotations
-
 from sos.base.errors import Corruption
 from sos.catalog.schema.keys import UPLOADS, describe, successor, upload_key
 from sos.catalog.schema.model import UploadId, UploadRecord

@@ -3,8 +3,6 @@
 Most keys have no noncurrent version, so current versions are read in bulk as in an object listing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice

@@ -9,8 +9,6 @@ part is not counted, because the backfill will find its result. The position is 
 the backfill survives restarts, snapshots and leader changes.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.features import LEVEL_QUOTAS

@@ -1,7 +1,5 @@
 """Finds the rows that show a bucket's keys at an earlier number."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.base.errors import Corruption

@@ -1,7 +1,5 @@
 """A gateway's read-only access to its node's catalog, while the core writes it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

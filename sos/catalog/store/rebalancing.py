@@ -1,7 +1,5 @@
 """Reads the state of the rebalancing pass."""
 
-from __future__ import annotations
-
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass
 from sos.catalog.schema.tables import REBALANCE_PASS

@@ -1,7 +1,5 @@
 """Point lookups in one LMDB transaction, shared by read views and the writer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice

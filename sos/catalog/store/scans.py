@@ -1,7 +1,5 @@
 """Scans over many rows, for the scrub and integrity checks. ``View`` has them as methods."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Container, Iterator, Sequence
 from itertools import islice

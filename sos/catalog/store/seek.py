@@ -5,8 +5,6 @@ that key or at the edge of the wrong branch. A row is therefore provably absent 
 neighbours are intact and sort on the correct sides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.base.errors import Corruption

@@ -5,8 +5,6 @@ one DeleteObjects, would stall every node for seconds. The uploads of a deleted 
 in the same way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import groupby, islice
 from operator import itemgetter

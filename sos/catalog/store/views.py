@@ -3,8 +3,6 @@
 A view must not be held across an await, because it keeps LMDB from reusing old pages.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import islice

@@ -5,8 +5,6 @@ Bucket and member counters change with most operations, so they are cached and w
 which do not depend on how entries are grouped into batches.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Any, Final

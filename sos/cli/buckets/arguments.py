@@ -1,7 +1,5 @@
 """The types of all arguments that name a bucket, a snapshot or keys."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`sos bucket`: shows, creates, deletes and configures the buckets of every account."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The history of a bucket that `sos bucket create` has just made."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.admin.messages import ROOT_ACCOUNT

@@ -1,7 +1,5 @@
 """`sos bucket drop-leading-slash`: whether `/a` and `a` name one object, as they do in MinIO."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import click

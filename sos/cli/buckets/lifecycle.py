@@ -1,7 +1,5 @@
 """`sos lifecycle`: shows, pauses and resumes the expiration by lifecycle rules."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

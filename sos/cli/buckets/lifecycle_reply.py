@@ -1,7 +1,5 @@
 """Reads the lifecycle rules in a store's reply. The store has validated them. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.errors import SosError

@@ -1,7 +1,5 @@
 """The questions before a change to a bucket loses something. None means that nothing is lost."""
 
-from __future__ import annotations
-
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import BucketRow, FeedRow
 from sos.base.text.durations import describe_duration

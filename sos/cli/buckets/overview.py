@@ -1,7 +1,5 @@
 """What `sos bucket show` prints: usage, settings, and who has access."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`sos bucket versioning` and `sos bucket expiry`: what a bucket keeps, and for how long."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import asdict, replace
 from typing import Final

@@ -1,7 +1,5 @@
 """`sos snapshot`, `sos bucket fork` and `sos bucket history`: the past states of a bucket."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections import Counter

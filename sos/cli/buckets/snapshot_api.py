@@ -1,7 +1,5 @@
 """The requests about snapshots and bucket settings, which go to a node's S3 port."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

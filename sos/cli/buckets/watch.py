@@ -1,7 +1,5 @@
 """`sos watch`: prints the change feed of a bucket."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`sos webhook`: registers the URLs to which buckets may send event notifications."""
 
-from __future__ import annotations
-
 import json
 
 import click

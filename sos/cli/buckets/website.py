@@ -1,7 +1,5 @@
 """`sos bucket website`: edits a website configuration, in the JSON form of AWS's clients."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

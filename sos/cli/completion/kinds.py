@@ -1,7 +1,5 @@
 """The kinds of names that Tab completes, and the argument type that declares one."""
 
-from __future__ import annotations
-
 import enum
 
 import click

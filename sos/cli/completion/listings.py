@@ -1,7 +1,5 @@
 """Fetches existing names from the cluster that a parsed command would act on."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import assert_never
 

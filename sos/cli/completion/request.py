@@ -1,7 +1,5 @@
 """Answers one press of Tab. ``scripts`` describes the request and the reply."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -13,8 +13,6 @@ Each line of the reply has a type, a value and a description, separated by tabs.
 zsh and fish quote a value when they insert it, and bash gets it quoted.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 _BASH: Final = r"""

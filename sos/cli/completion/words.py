@@ -3,8 +3,6 @@
 Nothing is run: a command substitution, a wildcard and an unknown variable stay text.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

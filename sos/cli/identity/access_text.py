@@ -1,7 +1,5 @@
 """Formats the results of `set-access`, `add-access`, `remove-access` and `create --access`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.admin.client import decode

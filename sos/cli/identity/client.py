@@ -1,7 +1,5 @@
 """What every identity command shares: its flags, its requests to `POST /iam`, and its output."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Callable, Iterable

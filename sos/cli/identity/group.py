@@ -1,7 +1,5 @@
 """`sos group`: manages groups and their members."""
 
-from __future__ import annotations
-
 import click
 
 from sos.admin.messages import JsonObject

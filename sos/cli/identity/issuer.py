@@ -1,7 +1,5 @@
 """`sos issuer`: registers OpenID Connect issuers, for workloads and for the console's sign-in."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """`sos policy`: manages the policies that users, groups and roles share, and explains decisions."""
 
-from __future__ import annotations
-
 import json
 
 import click

@@ -1,7 +1,5 @@
 """`sos role` and `sos session`: manage roles, and the temporary credentials that SOS issues."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import click

@@ -1,7 +1,5 @@
 """The commands that `sos user`, `sos group` and `sos role` have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from copy import copy
 from functools import partial, wraps

@@ -1,7 +1,5 @@
 """`sos user`: manages users and their access keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import partial, wraps

@@ -1,7 +1,5 @@
 """Translates the forms of ``--address`` that MinIO accepts, and keeps SOS's own ports clear."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Mapping
 from contextlib import suppress

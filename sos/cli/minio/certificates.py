@@ -1,7 +1,5 @@
 """Finds the certificates in MinIO's ``--certs-dir``."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

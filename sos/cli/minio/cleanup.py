@@ -1,7 +1,5 @@
 """`sos minio cleanup`: deletes the files of MinIO that a conversion has copied into the store."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import nullcontext, suppress

@@ -1,7 +1,5 @@
 """Turns the URLs of `server http://minio{1...4}/data{1...2}` into one host's seeds and disks."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

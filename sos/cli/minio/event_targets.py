@@ -1,7 +1,5 @@
 """The webhooks and queues that the ``MINIO_NOTIFY_*`` variables declare."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Parses the URLs with which MinIO's command line lists hosts and their drives."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Turns MinIO's KMS variables into master keys."""
 
-from __future__ import annotations
-
 import base64
 
 from sos.base.names.kms_key import DEFAULT_KMS_KEY

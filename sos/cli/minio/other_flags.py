@@ -1,7 +1,5 @@
 """The flags of MinIO's server that SOS has no equivalent for, and Go's syntax for flags."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ the plan does so with the same survey or review. This module has no rule of its 
 MinIO and any running SOS will have stopped.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 import sys

@@ -1,7 +1,5 @@
 """Prints the result of `sos minio plan` as text or as JSON."""
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """Tells a plan which ports in use will be free once MinIO and the store have stopped."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The buckets and issuers that MinIO's variables and data directory ask for."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

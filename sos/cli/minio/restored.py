@@ -1,7 +1,5 @@
 """Finds the restrictions that a restore has recorded, and keeps a copy of them on every drive."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """The commands of `sos minio`. `server` accepts the command line of MinIO's server."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Any, Final

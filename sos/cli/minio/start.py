@@ -4,8 +4,6 @@
 is valid, so that one run finds every mistake.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Mapping, Set

@@ -1,7 +1,5 @@
 """Builds a node's configuration from MinIO's flags and variables."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

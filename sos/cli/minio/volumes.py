@@ -1,7 +1,5 @@
 """The arguments with which `sos minio server`, `plan` and `cleanup` name a volume."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """The admin requests of the mirror commands, and the waits that consist of several."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The subcommands of `sos mirror`. See docs/operating/mirror.md."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re

@@ -1,7 +1,5 @@
 """Reports the buckets that `--all` leaves out."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import click

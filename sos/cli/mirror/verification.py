@@ -1,7 +1,5 @@
 """`sos mirror verify`: tells real differences from writes that are still on their way."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final

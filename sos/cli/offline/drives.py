@@ -1,7 +1,5 @@
 """Lets the offline commands take the paths of `sos serve`, and finds the drives to act on."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
 

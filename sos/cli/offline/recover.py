@@ -1,7 +1,5 @@
 """`sos recover`: continues a cluster with its survivors after a majority is permanently lost."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`sos rejoin`: resets a stopped node to an empty member, or accepts a moved data directory."""
 
-from __future__ import annotations
-
 import http.client
 import ssl
 import threading

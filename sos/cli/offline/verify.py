@@ -1,7 +1,5 @@
 """`sos verify DIR`: checks the data directory of a stopped node for corruption."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`sos cluster`: changes what all nodes of a cluster share."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

@@ -1,7 +1,5 @@
 """`sos cluster show` and `sos cluster set`: the replicas, the erasure scheme and their delays."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, Literal

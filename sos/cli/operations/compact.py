@@ -1,7 +1,5 @@
 """`sos compact`: returns the free pages of the members' catalogs to the file system."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import time

@@ -1,7 +1,5 @@
 """`sos disk`: lists, adds, drains and removes the blob disks of one node."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

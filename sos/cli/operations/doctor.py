@@ -1,7 +1,5 @@
 """`sos doctor`: diagnoses a cluster from one node's status, and recommends what to do."""
 
-from __future__ import annotations
-
 import json
 
 import click

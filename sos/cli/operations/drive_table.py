@@ -1,7 +1,5 @@
 """How `sos status` and `sos disk list` show a store on several drives."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

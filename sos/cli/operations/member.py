@@ -5,8 +5,6 @@ idempotent, so killing this command, the contacted node or the leader loses no p
 command again resumes the change.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """`sos disk retire`: takes one of a machine's drives out of its store."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

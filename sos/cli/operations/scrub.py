@@ -1,7 +1,5 @@
 """`sos scrub`: shows each member's scrub, or with `--now` runs a full-speed pass on all members."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """`sos status`: shows the health, the space, what is at risk, and each member or drive."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`sos task`: lists the cluster's stepwise work, and cancels rollbacks and forks."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Final

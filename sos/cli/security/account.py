@@ -1,7 +1,5 @@
 """`sos account`: lists and creates accounts. An account owns buckets and access keys."""
 
-from __future__ import annotations
-
 import click
 
 from sos.admin.client import decode

@@ -1,7 +1,5 @@
 """`sos encryption`: shows and changes the cluster-wide default encryption."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """`sos key`: lists, creates, limits, rotates and revokes access keys."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Set

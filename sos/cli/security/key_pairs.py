@@ -1,7 +1,5 @@
 """How `sos key` and `sos user` import and print an access key with its secret."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, Final

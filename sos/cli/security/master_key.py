@@ -1,7 +1,5 @@
 """`sos master-key`: shows and rotates the master key."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Final

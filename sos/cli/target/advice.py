@@ -1,7 +1,5 @@
 """Gives the next step after a refusal. Each step must work if the user follows it literally."""
 
-from __future__ import annotations
-
 from sos.cli.target.sources import Source
 
 

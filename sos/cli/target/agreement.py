@@ -1,7 +1,5 @@
 """The one rule for sources that name different clusters: a change is refused, and a read warns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

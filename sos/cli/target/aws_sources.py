@@ -3,8 +3,6 @@
 Importing this module loads a URL parser, so an admin command does so only if an endpoint is named.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Chooses the data directory from which a command takes a node's addresses and root keys."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

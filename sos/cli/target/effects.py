@@ -3,8 +3,6 @@
 A command changes its cluster unless a rule here says otherwise, so a new command is safe.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Final
 

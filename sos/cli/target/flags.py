@@ -1,7 +1,5 @@
 """The options that name a cluster. Each decorator also resolves them."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Sequence
 from typing import Any, Final, cast

@@ -4,8 +4,6 @@ AWS_PROFILE is often set for another store. Its key is therefore loaded only whe
 signature and no other credential provides one.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

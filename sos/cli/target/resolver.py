@@ -7,8 +7,6 @@ A flag chooses the store even if that store does not answer, so such a variable 
 way to reach the flag's cluster.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

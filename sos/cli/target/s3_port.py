@@ -1,7 +1,5 @@
 """Finds the S3 port of a command's ``Target``, and the keys for it."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Callable

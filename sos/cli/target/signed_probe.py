@@ -1,7 +1,5 @@
 """Asks an S3 port with a key which cluster it belongs to."""
 
-from __future__ import annotations
-
 import asyncio
 
 from sos.base.packing import PackingError

@@ -9,8 +9,6 @@ Anyone may have sent such an answer, so it can only contradict another source. I
 two sources agree, and never decides where a credential goes.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 import shlex

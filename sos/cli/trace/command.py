@@ -1,7 +1,5 @@
 """`sos trace`: prints the requests that all nodes answer."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

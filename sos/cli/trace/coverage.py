@@ -1,7 +1,5 @@
 """Finds what a trace is missing: dropped requests, and members that are not traced. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final

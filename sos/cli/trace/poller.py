@@ -1,7 +1,5 @@
 """Polls a trace in a thread, so that a slow output does not let the trace expire."""
 
-from __future__ import annotations
-
 import queue
 import threading
 from collections import deque

@@ -1,7 +1,5 @@
 """`sos backup`: the group of commands that make and maintain backups."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """`sos backup create`."""
 
-from __future__ import annotations
-
 import json
 import time
 

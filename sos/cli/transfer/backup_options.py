@@ -1,7 +1,5 @@
 """The options that name and unlock backups, for `sos backup` and `sos restore`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, Final

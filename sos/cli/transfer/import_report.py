@@ -1,7 +1,5 @@
 """Prints the report of `sos import`, as text or as JSON."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, fields

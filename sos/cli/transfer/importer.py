@@ -1,7 +1,5 @@
 """`sos import`: copies buckets from another S3 store, and prints the report."""
 
-from __future__ import annotations
-
 import os
 from contextlib import AbstractAsyncContextManager, closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`sos restore`: builds a node's data directory, or brings a bucket or missing blobs back."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Prints the outcome of `sos restore`, as text or JSON."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import asdict

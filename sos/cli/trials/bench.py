@@ -1,7 +1,5 @@
 """`sos bench`: measures the throughput and latency of any S3 stores."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import tomllib

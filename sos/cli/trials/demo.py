@@ -1,7 +1,5 @@
 """`sos demo`: runs a real cluster on loopback, or outside Linux one node."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

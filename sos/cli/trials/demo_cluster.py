@@ -1,7 +1,5 @@
 """Runs the nodes of `sos demo` under one supervisor."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Kills, restarts and watches the nodes of `sos demo`, for a script or the web console."""
 
-from __future__ import annotations
-
 import socket
 import sys
 import threading

@@ -1,7 +1,5 @@
 """The endpoints, keys and ready-to-paste client examples that `sos demo` prints."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import shutil

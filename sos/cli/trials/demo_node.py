@@ -1,7 +1,5 @@
 """Runs `sos demo` as one node in one child process, where the supervisor cannot run."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """What a running `sos demo` offers to a script, and prints once its nodes are ready."""
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable

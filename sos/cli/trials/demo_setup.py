@@ -1,7 +1,5 @@
 """The directory, ports, keys and settings of the nodes of `sos demo`."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

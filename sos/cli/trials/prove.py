@@ -1,7 +1,5 @@
 """`sos prove`: checks the consistency of any S3 store, with a verdict for each property."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import signal

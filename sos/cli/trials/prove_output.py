@@ -1,7 +1,5 @@
 """The terminal output of `sos prove`: progress during the run, and the report after it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import Final, TextIO

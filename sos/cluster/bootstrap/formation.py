@@ -10,8 +10,6 @@ each other, and after a forced recovery also the excluded seeds. Starting with `
 remaining risk that no member is running.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final

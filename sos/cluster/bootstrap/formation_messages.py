@@ -1,7 +1,5 @@
 """The messages between two nodes of which at least one is not formed. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """Builds the formation record from the seed nodes' configurations, and detects mismatches. Pure."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

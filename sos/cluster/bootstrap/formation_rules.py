@@ -11,8 +11,6 @@ docs/internals/raft.md explains the protocol, and test_formation_model.py checks
 functions by exhaustive state search.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Annotated

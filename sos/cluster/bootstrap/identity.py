@@ -6,8 +6,6 @@ before they move any old data. The three parts of the directory, ``journal/``, `
 ``blobs/``, each have a mark file that names their incarnation. See docs/internals/raft.md.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import threading

@@ -1,7 +1,5 @@
 """The contents of the identity file, stored as a line of JSON and a line with its CRC."""
 
-from __future__ import annotations
-
 import base64
 from typing import Final
 

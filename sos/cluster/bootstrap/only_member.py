@@ -7,8 +7,6 @@ record show only past members, and the catalog, which has the current ones, may 
 The marker is therefore a separate file, and only its existence matters.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

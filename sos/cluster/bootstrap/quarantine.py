@@ -18,8 +18,6 @@ A directory is never deleted if it contains blobs, is marked ``only-copy``, or w
 operator.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from contextlib import suppress

@@ -6,8 +6,6 @@ therefore first listens for former peers, and the status warns about the command
 is intact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from sos.base.errors import StartRefused

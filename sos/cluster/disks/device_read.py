@@ -8,8 +8,6 @@ ext4 and XFS, any small file will do. Btrfs keeps a small file inside its cached
 larger file is created there, with random bytes that no compression can shrink.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import closing, suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides whether a directory may become one of a node's disks, and marks it. This blocks."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Sequence, Set

@@ -1,7 +1,5 @@
 """The lock that keeps other processes off a blob disk in use."""
 
-from __future__ import annotations
-
 import os
 import threading
 from contextlib import suppress

@@ -7,8 +7,6 @@ Most probes only read cached metadata. A thorough probe also locks the disk and 
 device. See ``probe``.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable

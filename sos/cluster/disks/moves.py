@@ -4,8 +4,6 @@ Gateway 0 does the work (``sos.workers.disk_moves``), one step at a time. The re
 durable state, so a drain continues after any restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import suppress

@@ -6,8 +6,6 @@ directory gets a new token. The token has a file of its own because earlier rele
 fields when they rewrite the record of disks.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests whether a blob disk is present and works, without ever blocking the core."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

@@ -1,7 +1,5 @@
 """Serves the requests of `sos disk`, and drives the probes and moves of this node's disks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

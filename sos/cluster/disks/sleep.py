@@ -1,7 +1,5 @@
 """Decides when to read from a device that ``--let-disks-sleep`` allows to spin down."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

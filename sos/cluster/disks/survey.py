@@ -1,7 +1,5 @@
 """Finds out which disk is mounted where, without using any of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace

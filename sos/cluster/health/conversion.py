@@ -1,7 +1,5 @@
 """Estimates the disk space that a change of the erasure scheme frees or needs. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple

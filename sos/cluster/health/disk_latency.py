@@ -1,7 +1,5 @@
 """Measures the latency of disk syncs, by which this node and the leader detect a slow disk."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import partial

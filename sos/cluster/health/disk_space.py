@@ -3,8 +3,6 @@
 Below a reserve, new writes are rejected, while deletes, reads and elections continue.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from math import inf

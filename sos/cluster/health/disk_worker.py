@@ -6,8 +6,6 @@ small writes. While a fast disk completes many calls a second, the loop therefor
 itself. A stall at that time can cause one election.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections import deque

@@ -4,8 +4,6 @@ Leadership cannot oscillate: it goes only to a clearly better disk, and at most 
 leader with a full disk ignores that interval, because no write succeeds while it leads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

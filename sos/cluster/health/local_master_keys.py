@@ -1,7 +1,5 @@
 """This node's master keys, compared with those that its catalog needs."""
 
-from __future__ import annotations
-
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.catalog.schema.security.master_keys import MasterKeyState

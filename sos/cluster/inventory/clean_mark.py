@@ -4,8 +4,6 @@ The mark is valid only for the next boot number. Every release raises that numbe
 start, which consumes the mark. It is not synced, because its loss only costs a comparison.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from hashlib import sha256

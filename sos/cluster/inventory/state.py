@@ -3,8 +3,6 @@
 See docs/internals/blob-lifecycle.md, "Compared members".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """Makes the members run their ``--master-key-command`` again, before a rotation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

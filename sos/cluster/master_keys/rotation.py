@@ -3,8 +3,6 @@
 All progress is in the catalog, so the next leader continues where the last one stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The master keys of the cluster and of each member, as `sos status` shows them."""
 
-from __future__ import annotations
-
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.security.master_keys import MasterKeyState, with_plain_secret

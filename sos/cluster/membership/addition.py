@@ -1,7 +1,5 @@
 """The rules for adding a member. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

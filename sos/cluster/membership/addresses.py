@@ -5,8 +5,6 @@ member announces its actual blob and S3 addresses, the leader corrects the list.
 one adopts a new node address without the command.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.schema.model import Member, NodeId

@@ -1,7 +1,5 @@
 """Types for membership change requests and their responses, and request validation. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum

@@ -5,8 +5,6 @@ node that is not in the list (see ``join_candidates``) announces itself to every
 Members respond with the current list, because the candidate's catalog may date from the formation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import replace
 from typing import Final

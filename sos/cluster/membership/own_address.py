@@ -8,8 +8,6 @@ The member list can be more accurate than the command line. The command line doe
 member is moved, and it may name one machine both by host name and by IP address.
 """
 
-from __future__ import annotations
-
 from sos.config.model import NodeConfig
 from sos.net.address import ANY_HOSTS, parse_address, reachable_address
 

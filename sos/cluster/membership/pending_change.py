@@ -5,8 +5,6 @@ member is marked as leaving, because that mark is stored in the member list. ``r
 step.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

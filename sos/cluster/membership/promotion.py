@@ -15,8 +15,6 @@ member. A readmission only restores the previous cluster, so it skips the blob p
 checks unless it adds the second member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import field
 from typing import Final

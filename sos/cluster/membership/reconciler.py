@@ -5,8 +5,6 @@ time, and Raft independently rejects an unsafe list. It keeps no state that the 
 need.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -19,8 +19,6 @@ new leader does not know the disks of an unreachable member, so under a replica 
 count for every unreachable member.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -7,8 +7,6 @@ If only one member remains, that member also scrubs all its replicas, and the re
 it cannot read them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from typing import Final
 

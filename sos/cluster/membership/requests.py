@@ -1,7 +1,5 @@
 """Forwards membership change requests from any node to the leader, and relays the response."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Final

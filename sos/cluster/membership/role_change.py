@@ -8,8 +8,6 @@ storage` requests admission in a field that older leaders ignore, so they do not
 by themselves.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.features import LEVEL_TRANSACTIONS

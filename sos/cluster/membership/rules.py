@@ -11,8 +11,6 @@ resync. The new member must have joined after the old one, so that a mistyped na
 cluster.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The verdict on a membership change, and the lookups and messages that the rules share. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ connection that it opened itself, but blobs are sent to the address that it adve
 member with a blocked blob port misses no log entries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Detects diverged catalogs by comparing the members' digests at equal log indexes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides from the free space of this node and its peers which writes are accepted."""
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from sos.catalog.schema.model import NodeId

@@ -1,7 +1,5 @@
 """The state of the mirrors. Every node derives it from its catalog, so it needs no leader."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -4,8 +4,6 @@ Each member reports its connectivity to the leader, whose warnings all nodes sho
 connections say nothing about those between followers, which are needed to elect its successor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Final
 

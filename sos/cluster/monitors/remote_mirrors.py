@@ -1,7 +1,5 @@
 """Derives from a source's leases who mirrors its buckets, and how far behind they are."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Final

@@ -4,8 +4,6 @@ The leader's gateway counts in a background job, so no request waits for it. The
 result in its table, so that every node shows the same figures.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial

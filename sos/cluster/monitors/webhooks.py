@@ -1,7 +1,5 @@
 """The state of webhook delivery. Each node derives it from its catalog, so all nodes agree."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import chain

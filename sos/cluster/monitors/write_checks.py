@@ -4,8 +4,6 @@ After a clean stop, a node trusts its files without examining them. A check ther
 the files' sizes, until one sample since the start has found them correct.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -8,8 +8,6 @@ If the node that began a rotation stops before it has stored the key, the next r
 rotation.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace

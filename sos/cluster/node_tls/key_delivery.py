@@ -13,8 +13,6 @@ does, with the password that it reads behind a barrier. The node and blob ports 
 derived key.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import socket

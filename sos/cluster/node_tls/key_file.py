@@ -4,8 +4,6 @@ The file holds a cluster key only during a rotation, and afterwards until the no
 the new key. A generated key is in no settings, so it stays. A master key wraps those keys.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Any, Final
 

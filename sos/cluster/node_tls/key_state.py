@@ -1,7 +1,5 @@
 """The cluster keys that one node holds, and how they follow the catalog. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import field, replace
 

@@ -1,7 +1,5 @@
 """Keeps a core's credentials equal to its key state and to the operator's certificate files."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

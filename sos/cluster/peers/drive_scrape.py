@@ -1,7 +1,5 @@
 """Collects the metrics of all drives of a machine over the connections between their cores."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import zlib

@@ -5,8 +5,6 @@ returned under its old name with a new incarnation. The handshake accepts an unk
 but the node counts towards no quorum until it is a member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

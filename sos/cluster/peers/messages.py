@@ -5,8 +5,6 @@ whole. During an upgrade, a peer may run another release. Unknown tags are there
 fields are only ever appended, with a default. ``sos.cluster.inbox`` names each message's handler.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Final, Literal
 

@@ -1,7 +1,5 @@
 """Stores the latest report from each peer, and the latest status table from the leader."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from math import inf
 from typing import Final

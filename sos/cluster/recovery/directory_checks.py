@@ -1,7 +1,5 @@
 """Checks of a data directory that both start-up and the recovery commands run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from functools import partial
 from pathlib import Path

@@ -3,8 +3,6 @@
 A member votes before it holds every blob, so survivors with the whole log can still lack blobs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Set
 from contextlib import suppress
 from typing import NamedTuple

@@ -11,8 +11,6 @@ The command runs on a stopped node, and follows these rules (see docs/internals/
 - A learner that was never promoted can only recover alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence, Set
 from contextlib import closing, suppress
 from dataclasses import replace

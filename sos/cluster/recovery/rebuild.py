@@ -12,8 +12,6 @@ The only member of a cluster cannot be rebuilt. It exits with advice, and moves 
 docs/internals/raft.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from shlex import quote
 from typing import Final

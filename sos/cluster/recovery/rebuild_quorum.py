@@ -4,8 +4,6 @@ A node with a damaged data directory waits for this before it moves any file. It
 the leader sends its table twice a second to every connected peer, including non-members.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Such a catalog cannot record skipped numbers, so the log index itself skips. To 
 result looks like an installed snapshot, and a start finishes an interrupted install.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS

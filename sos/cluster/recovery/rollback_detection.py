@@ -7,8 +7,6 @@ acknowledged entries and follows no majority stops at once: it holds nothing uni
 to elect a stale leader. See docs/internals/raft.md, "Rolled-back disks".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -11,8 +11,6 @@ the incarnation markers. The damage note stays until the new epoch is durable, s
 starts on a half-repaired directory, and an interrupted command can be repeated.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The gauges of capacity, replication and disks. A value that is not known exports no sample."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple

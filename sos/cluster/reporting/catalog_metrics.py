@@ -3,8 +3,6 @@
 The number of series and the work for each scrape are bounded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from itertools import islice

@@ -1,7 +1,5 @@
 """The state of each drive of a store on several drives, as metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final

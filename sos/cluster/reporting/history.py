@@ -1,7 +1,5 @@
 """The cluster's totals of bucket snapshots, and its running rollbacks and forks."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import Final
 

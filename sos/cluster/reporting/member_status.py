@@ -1,7 +1,5 @@
 """Builds the leader's view of each member, and the status table that the leader sends out."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec.structs import replace

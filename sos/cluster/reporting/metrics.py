@@ -1,7 +1,5 @@
 """The node's Prometheus metrics: those of the core and, collected per scrape, of its gateways."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import suppress

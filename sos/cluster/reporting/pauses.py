@@ -1,7 +1,5 @@
 """What the pauses of lifecycle rules hold back, for the status."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.catalog.rules.history.schedules import expires_history

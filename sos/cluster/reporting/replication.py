@@ -1,7 +1,5 @@
 """Builds the part of the status that describes the replicas of blobs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from msgspec.structs import replace

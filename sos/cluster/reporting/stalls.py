@@ -1,7 +1,5 @@
 """The leader's warnings about problems that readiness checks miss, because barriers still pass."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.disk_health import HUNG_S

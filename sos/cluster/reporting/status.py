@@ -1,7 +1,5 @@
 """Builds the document of ``GET /status`` from the components of a member."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from typing import Any, NamedTuple

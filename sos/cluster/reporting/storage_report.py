@@ -1,7 +1,5 @@
 """Builds the report on this node's zone and space."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import cache
 

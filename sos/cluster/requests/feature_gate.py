@@ -1,7 +1,5 @@
 """Decides which feature level the leader may propose (see ``sos.base.features``)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Final
 

@@ -6,8 +6,6 @@ both delays for one bucket. Only latency depends on the messages between the cor
 notified whenever its own catalog changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from typing import Final
 

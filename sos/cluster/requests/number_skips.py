@@ -1,7 +1,5 @@
 """Decides when the leader skips numbers (see ``sos.catalog.schema.numbering``)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS

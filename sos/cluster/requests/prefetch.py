@@ -7,8 +7,6 @@ The parts of a large deleted object are released in batches by the following ent
 commands are. The thread reads ahead of those batches too.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

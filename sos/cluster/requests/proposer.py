@@ -6,8 +6,6 @@ have reached the log has an *unknown* outcome until its result arrives. See
 docs/internals/architecture.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

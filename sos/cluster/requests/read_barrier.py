@@ -1,7 +1,5 @@
 """Read barriers, which make the gateways' reads of the local catalog linearizable."""
 
-from __future__ import annotations
-
 import heapq
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ A gateway filters and buffers the request log's fields only while polls renew it
 Each batch counts all matches so far, so the command detects a loss at any step.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from typing import Final

@@ -5,8 +5,6 @@ restored elsewhere. The survey is the job that finds each member's repair work. 
 no state that the next leader would need. See docs/internals/blob-lifecycle.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides which reports of zone and capacity the leader records in the placement policy. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Chooses between synced commits and checkpoints for the local catalog, and times checkpoints."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -10,8 +10,6 @@ end. Open views, exports and snapshot copies keep reading the old file, whose sp
 they close. Punching holes instead would be unsafe, because LMDB's free list has no checksum.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from math import inf

@@ -8,8 +8,6 @@ The order protects only latency. A compacting member still stores log entries an
 that cannot reach each other may safely compact at the same time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final

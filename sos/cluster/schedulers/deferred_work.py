@@ -4,8 +4,6 @@ Each applied entry does one batch of that work. Without these entries the work w
 cluster, and also while full disks keep clients from writing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

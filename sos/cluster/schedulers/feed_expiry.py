@@ -1,7 +1,5 @@
 """Trims the change feeds and ends the leases of listeners. Runs on the leader."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final

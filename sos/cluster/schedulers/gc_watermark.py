@@ -5,8 +5,6 @@ unreferenced file below it can never become referenced, so garbage collection ma
 docs/internals/blob-lifecycle.md.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Proposes the steps of tasks, schedules, leases, trimming and sweeping. Runs on the leader."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice

@@ -1,7 +1,5 @@
 """Starts background jobs on gateway 0 and tracks them until they end."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

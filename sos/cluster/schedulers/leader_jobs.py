@@ -1,7 +1,5 @@
 """Schedules the jobs that the leader repeats."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ compacted that entry, the member would need another snapshot and might never cat
 core requests the hold and renews it, so the hold expires soon after that core fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

@@ -1,7 +1,5 @@
 """Batches reports of replicas that this node gained or lost, and commits them to the catalog."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace

@@ -12,8 +12,6 @@ A member's repair runs beside its comparison. A change of the policy, or of the 
 members, restarts the repairs, so a second loss takes priority at once.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The scrub itself is a job on each node's gateway 0. A pass that an operator requ
 request id, so that the client can distinguish the end of its pass from the end of another.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final

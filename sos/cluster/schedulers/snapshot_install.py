@@ -5,8 +5,6 @@ core, because only the core has the journal. They are stored with the snapshot, 
 interrupted install can be completed at the next start.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections import Counter

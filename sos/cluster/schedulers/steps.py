@@ -1,7 +1,5 @@
 """Runs the work that the leader does by proposing commands, one bounded step at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 

@@ -1,7 +1,5 @@
 """Measures the recent throughput of a long transfer. Pure."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Compares the wall clocks of the voters. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 from sos.base.limits import CLOCK_SKEW_S_MAX

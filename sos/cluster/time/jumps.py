@@ -16,8 +16,6 @@ until the operator confirms that the jump was downtime. A step back proves that 
 so the part of a jump that may correct one cannot be confirmed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ The file is not synced. Without it, the time since the last write looks like dow
 delays expiry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import Final

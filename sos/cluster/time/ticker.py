@@ -1,7 +1,5 @@
 """Schedules the Raft tick and the other timers of a member on the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

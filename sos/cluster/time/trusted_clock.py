@@ -5,8 +5,6 @@ value from a peer that has run for longer. An idle store therefore writes nothin
 a record to an entry that it writes anyway, and writes one by itself only when the clock jumps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 from math import inf

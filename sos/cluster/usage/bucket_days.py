@@ -5,8 +5,6 @@ every bucket that is not empty, by the bucket's id. A deleted bucket is therefor
 next record, and a wrong clock can add a record but cannot erase the others.
 """
 
-from __future__ import annotations
-
 import heapq
 import struct
 import zlib

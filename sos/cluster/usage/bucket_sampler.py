@@ -1,7 +1,5 @@
 """Copies the buckets' counters from the catalog into the usage records."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Fetches the usage records of other members over the connections between their cores."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

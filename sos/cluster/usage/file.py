@@ -4,8 +4,6 @@ A slot's checksum also covers the cluster, the node's name and the slot's positi
 or one from another node's file, therefore reads as empty.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

@@ -3,8 +3,6 @@
 Any change of a size moves the later slots, and therefore needs a new ``VERSION``.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 FILE_NAME: Final = "usage_records"  # No bucket can have this name, so no bucket's folder has it.

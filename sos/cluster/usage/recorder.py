@@ -3,8 +3,6 @@
 Idle time is recorded in memory only. It reaches the file with the next activity or a clean stop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Sequence

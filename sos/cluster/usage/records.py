@@ -1,7 +1,5 @@
 """A node's usage records in memory. Every question is answered from here, never from the disk."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """A section of the usage file in memory: numbered slots with payloads of one size. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Mapping
 from typing import Final
 

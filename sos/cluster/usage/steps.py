@@ -1,7 +1,5 @@
 """The steps of a time series, their encoding, and the ring of slots that holds them. Pure."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple

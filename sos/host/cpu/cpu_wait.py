@@ -6,8 +6,6 @@ measures those: while a disk call is unfinished, it sleeps for a moment at a tim
 late it wakes up. It never touches a disk, so a hung disk does not delay it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import sys

@@ -1,7 +1,5 @@
 """The event loop of nodes and tools: uvloop, or the standard selector loop on Windows."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Coroutine

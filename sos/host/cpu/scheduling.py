@@ -1,7 +1,5 @@
 """Lets background work leave the CPU to requests."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

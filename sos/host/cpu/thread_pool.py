@@ -1,7 +1,5 @@
 """A thread pool that never runs a job whose submission failed."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 from sos.base.errors import Shortage

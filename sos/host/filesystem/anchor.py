@@ -7,8 +7,6 @@ descriptor. This needs no system call, and unlike a check before each write it l
 Linux has such paths. Elsewhere, ``anchored`` changes nothing.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Opens files below a directory without following links, even if the tree changes meanwhile."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -4,8 +4,6 @@
 calls raise OSError. None of them anchors its path.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import unicodedata

@@ -5,8 +5,6 @@ lack of memory then looks like a missing file. Unless its docstring says otherwi
 here raises OSError for any error that does not prove absence, and does not anchor its path.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

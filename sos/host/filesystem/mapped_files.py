@@ -1,7 +1,5 @@
 """Linux calls for a file that a library maps: a lock that shows a live writer, and an overlay."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

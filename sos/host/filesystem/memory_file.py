@@ -1,7 +1,5 @@
 """A private file in shared memory, for a secret that other programs read but no disk may hold."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """Reports events of a path: new folders, that it was emptied, moved or unmounted, or opened."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """The calls of ``sos.host.filesystem.files`` on Linux and macOS."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Syncs a whole directory tree, and changes its owner."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

@@ -1,7 +1,5 @@
 """Finds and reads the files that a user names in a flag, a variable or the config file."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

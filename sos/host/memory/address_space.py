@@ -4,8 +4,6 @@ Two things limit it: ``RLIMIT_AS`` (``ulimit -v``), and the width of the hardwar
 (512 GiB with 39 bits).
 """
 
-from __future__ import annotations
-
 import mmap
 import sys
 import time

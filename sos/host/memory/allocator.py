@@ -1,7 +1,5 @@
 """Tunes the C allocator for large buffers and for forks."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

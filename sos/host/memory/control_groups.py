@@ -1,7 +1,5 @@
 """Reads the memory limits of this process's control groups, and how much of them is in use."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 The budgets let a small machine reject requests before it runs out of memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -1,7 +1,5 @@
 """Anonymous in-memory files. They use no disk space and vanish with their last descriptor."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 from typing import Final

@@ -5,8 +5,6 @@ from the end, where a small object usually survives. After a mixed load, that ca
 the gateway's memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import gc

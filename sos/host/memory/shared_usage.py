@@ -4,8 +4,6 @@ Each gateway locks as many bytes of a shared in-memory file as it has reserved, 
 own. The kernel releases the lock of a killed gateway, and a hung gateway blocks no call.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Final

@@ -6,8 +6,6 @@ signal only afterwards would outlive a killed supervisor by that long and keep i
 module must therefore import nothing slow.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import runpy

@@ -1,7 +1,5 @@
 """Starts and stops a Python process that the terminal's Ctrl-C does not reach."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -5,8 +5,6 @@ replaced within milliseconds. A child exits only through ``os._exit``, so no ``f
 finalizer or exit handler of the parent can close a descriptor or remove a directory from it.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import gc

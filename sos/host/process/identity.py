@@ -1,7 +1,5 @@
 """Tells whether the process that left a file has ended."""
 
-from __future__ import annotations
-
 import ctypes
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Sends messages to the service manager that started this process. See sd_notify(3)."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

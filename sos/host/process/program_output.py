@@ -1,7 +1,5 @@
 """Runs a user's program and returns its output, which may be a secret."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ A child writes a zero byte for each step of its work, and then its answer. Its p
 time between two steps, and not the total.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

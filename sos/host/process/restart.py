@@ -1,7 +1,5 @@
 """Replaces this process with a new interpreter, which keeps its id and its standard streams."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

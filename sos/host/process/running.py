@@ -1,7 +1,5 @@
 """Finds other programs in ``/proc``. Without it, or in another container, none is visible."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The signals that stop a process, and the exit codes of a process that crashed or was killed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

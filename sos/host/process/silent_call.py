@@ -1,7 +1,5 @@
 """Runs a function in a fork that has no terminal and ends at a deadline."""
 
-from __future__ import annotations
-
 import os
 import select
 import signal

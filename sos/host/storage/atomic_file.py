@@ -1,7 +1,5 @@
 """Atomic replacement of small files, and a checksummed JSON format for them."""
 
-from __future__ import annotations
-
 import json
 import os
 import zlib

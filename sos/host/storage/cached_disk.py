@@ -3,8 +3,6 @@
 A call that would need the disk raises OSError.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

@@ -4,8 +4,6 @@ A failed sync raises ``FatalStop`` and is never retried. Linux drops the dirty p
 fsync and lets the next one succeed, so a retry would report lost data as durable.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -4,8 +4,6 @@ The journal, vote, identity and blobs use only these. Tests can therefore substi
 disk and produce every state that a crash may leave (tests/support/faults/simdisk.py).
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import Protocol, runtime_checkable
 

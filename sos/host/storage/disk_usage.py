@@ -1,7 +1,5 @@
 """The state and the space of one disk that holds blobs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """Classifies file system errors, and turns them into the errors that stop or refuse a node."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

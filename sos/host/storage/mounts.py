@@ -1,7 +1,5 @@
 """Mounts a small tmpfs in a private namespace, to simulate a full disk on Linux."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

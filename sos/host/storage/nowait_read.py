@@ -3,8 +3,6 @@
 This calls libc, because Python builds for old Linux versions, such as conda's, lack the flag.
 """
 
-from __future__ import annotations
-
 import ctypes
 import struct
 import sys

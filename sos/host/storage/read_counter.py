@@ -1,7 +1,5 @@
 """Counts the blocks that a thread has read from a device, as opposed to a cache."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

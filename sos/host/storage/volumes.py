@@ -4,8 +4,6 @@ It reads /proc and /sys, and needs no /dev, which containers and systemd's sandb
 Linux, it finds only the mount and the pool.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

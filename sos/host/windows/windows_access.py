@@ -1,7 +1,5 @@
 """Owners and private files on Windows, where an access control list (DACL) replaces the mode."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import msvcrt

@@ -1,7 +1,5 @@
 """Declares calls of the Windows API that raise the OSError which a POSIX call would raise."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -1,7 +1,5 @@
 """The calls of ``filesystem.files`` on Windows. ``posix_files`` documents their meaning."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import msvcrt

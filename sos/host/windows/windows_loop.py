@@ -3,8 +3,6 @@
 The default loop of Windows lacks ``add_reader``, and reads ahead of a paused connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

@@ -3,8 +3,6 @@
 Terraform looks for each of them before it deletes a user or a role.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from sos.catalog.schema.security.identities import IdentityKind

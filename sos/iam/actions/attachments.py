@@ -1,7 +1,5 @@
 """The actions that give inline and managed policies to users, groups and roles. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -3,8 +3,6 @@
 Each reads and writes the policy in one change, so concurrent changes cannot undo each other.
 """
 
-from __future__ import annotations
-
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.iam.access_levels import Access, Names, grants_history_in_prefix, requested_policy
 from sos.iam.actions.attachments import delete_inline_policy, put_inline_policy

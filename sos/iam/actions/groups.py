@@ -1,7 +1,5 @@
 """The actions for groups and their members. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

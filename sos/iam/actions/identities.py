@@ -1,7 +1,5 @@
 """The actions that users, groups and roles have in common. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The actions for users' access keys. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import datetime
 from typing import Annotated, Final, Literal

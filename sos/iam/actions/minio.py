@@ -5,8 +5,6 @@ other keys. MinIO's built-in policies can be replaced, so they become ordinary m
 they are first attached. Every action here can be repeated.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

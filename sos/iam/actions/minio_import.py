@@ -5,8 +5,6 @@ is to disable a key or a group that MinIO has disabled, and to add members to su
 In a dry run, the policies, groups and user that an entry refers to need not exist yet.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.identity_draft import IdentityDraft

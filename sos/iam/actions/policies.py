@@ -1,7 +1,5 @@
 """The actions for managed policies and their versions. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final, Literal
 

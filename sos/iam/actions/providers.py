@@ -1,7 +1,5 @@
 """The actions for OpenID Connect providers, which all accounts share. None contacts the issuer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """The actions for roles and their trust policies. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Annotated
 

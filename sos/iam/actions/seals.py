@@ -1,7 +1,5 @@
 """The actions that end sessions, and rotate the secret that seals their tokens. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import pairwise
 from typing import Annotated, Final

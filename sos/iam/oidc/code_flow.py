@@ -3,8 +3,6 @@
 Sources: OpenID Connect Core 1.0, section 3.1; RFC 7636 (PKCE); RFC 9207 (the parameter ``iss``).
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -1,7 +1,5 @@
 """One bounded request to an issuer. This module imports aiohttp, so load it on first use."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Decides which policies a person gets from an issuer's claim. A refusal is a TokenRefused."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

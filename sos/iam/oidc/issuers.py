@@ -1,7 +1,5 @@
 """Fetches and caches what registered issuers publish: their endpoints and signing keys."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import math

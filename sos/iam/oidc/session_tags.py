@@ -1,7 +1,5 @@
 """Reads the session tags of a token (IAM User Guide, "Pass session tags in AWS STS")."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Verifies ID tokens (OpenID Connect Core 1.0, section 3.1.3.7). Each refusal names its check."""
 
-from __future__ import annotations
-
 import base64
 import re
 import warnings

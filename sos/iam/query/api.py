@@ -1,7 +1,5 @@
 """Routes, authenticates and answers the STS and IAM requests on the S3 port."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final

@@ -4,8 +4,6 @@ Arguments and results are msgspec structs, whose encoded field names are AWS's. 
 the key of the first tag is the parameter ``Tags.member.1.Key``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime
 from enum import Enum

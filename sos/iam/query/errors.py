@@ -1,7 +1,5 @@
 """The errors that STS and IAM have in common, and their document."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.s3.errors import S3Error

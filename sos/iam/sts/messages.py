@@ -1,7 +1,5 @@
 """The arguments, results and errors of STS (AWS STS API Reference). Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from datetime import datetime

@@ -3,8 +3,6 @@
 A refusal is an ``S3Error``. Every ``Caller`` here must be current in the view.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

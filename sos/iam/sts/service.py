@@ -1,7 +1,5 @@
 """Runs the four actions of STS. Each decides behind a read barrier."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Recognizes and authenticates MinIO's admin calls on the S3 port."""
 
-from __future__ import annotations
-
 import json
 import re
 from functools import cache

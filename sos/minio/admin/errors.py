@@ -1,7 +1,5 @@
 """The errors that MinIO's clients and scripts recognize by their codes or messages. Pure."""
 
-from __future__ import annotations
-
 from sos.s3.errors import S3Error
 
 

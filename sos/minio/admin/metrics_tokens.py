@@ -4,8 +4,6 @@ mc creates the token without a request. It is a JWT whose subject is an access k
 key's secret.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 from base64 import urlsafe_b64encode

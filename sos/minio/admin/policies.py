@@ -1,7 +1,5 @@
 """The calls of ``mc admin policy``. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from dataclasses import replace

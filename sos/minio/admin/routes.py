@@ -4,8 +4,6 @@ A call is a function of a ``Scope`` that returns MinIO's JSON. Its keyword param
 parameters and the fields of the body, which are spelled in camel case.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from dataclasses import dataclass, replace

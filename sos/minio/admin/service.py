@@ -1,7 +1,5 @@
 """Decodes, runs and answers an authenticated admin call."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Sequence

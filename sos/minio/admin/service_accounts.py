@@ -3,8 +3,6 @@
 Unlike in MinIO, listings have no temporary credentials, because SOS does not store them.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The calls of ``mc admin user`` and ``mc admin group``. Pure."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord

@@ -6,8 +6,6 @@ verifies the body, and a spare shard detects a damaged block. The hashes are com
 the damaged piece, and for a body whose ETag is not its MD5. Decryption verifies an encrypted body.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Generator, Iterator

@@ -1,7 +1,5 @@
 """Arranges drives into pools and erasure sets, by the ``format.json`` of each drive."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

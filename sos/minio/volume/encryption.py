@@ -1,7 +1,5 @@
 """Opens the versions that MinIO has encrypted under its static key, MINIO_KMS_SECRET_KEY."""
 
-from __future__ import annotations
-
 import base64
 import posixpath
 from contextlib import suppress

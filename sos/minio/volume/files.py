@@ -1,7 +1,5 @@
 """Opens and lists files inside a drive without following links."""
 
-from __future__ import annotations
-
 import errno
 import heapq
 import os

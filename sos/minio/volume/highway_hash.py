@@ -4,8 +4,6 @@ A vector of four 64-bit lanes is one integer, with a spare byte after each lane 
 lane has two 32-bit halves, of which the low half comes first.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

@@ -4,8 +4,6 @@ After an 8-byte signature come MessagePack values: the journal as a byte string,
 a map of the inline shards. MinIO describes the journal in its Bucket Versioning Design Guide.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 from contextlib import suppress

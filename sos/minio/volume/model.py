@@ -1,7 +1,5 @@
 """The versions that a MinIO volume holds, and the reasons why one cannot be read."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path

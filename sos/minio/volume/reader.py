@@ -1,7 +1,5 @@
 """Lists and reads the objects of a stopped MinIO."""
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Generator, Iterator, Sequence

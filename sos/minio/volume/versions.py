@@ -5,8 +5,6 @@ majority lacks is therefore left over from a deletion or a failed write. Any oth
 and is reported as damaged if too few drives hold it.
 """
 
-from __future__ import annotations
-
 import base64
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Runs the changes of one bulk request, reads their bodies, and responds with their outcomes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager

@@ -4,8 +4,6 @@
 one bucket, and its response holds the outcome of each.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from functools import partial
 from typing import TYPE_CHECKING, Final

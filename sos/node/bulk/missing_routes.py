@@ -3,8 +3,6 @@
 ``sos.tools.transfer.missing_client`` is the client.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from io import BytesIO
 from itertools import pairwise

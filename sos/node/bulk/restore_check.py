@@ -1,7 +1,5 @@
 """The bulk route that tells a bucket restore who could read its result but not its source."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Builds a gateway's server for the bulk channel, and registers its routes."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import AsyncExitStack

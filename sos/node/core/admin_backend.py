@@ -1,7 +1,5 @@
 """Answers the requests of the admin server from the state of the core."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

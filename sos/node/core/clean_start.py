@@ -6,8 +6,6 @@ sequence number contains the boot number. A rolled-back node reuses a boot numbe
 in the catalog, and compares its files after all.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

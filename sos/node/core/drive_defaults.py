@@ -1,7 +1,5 @@
 """Gives a store on several drives or hosts its first number of replicas and erasure scheme."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

@@ -3,8 +3,6 @@
 See docs/internals/raft.md.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

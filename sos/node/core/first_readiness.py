@@ -1,7 +1,5 @@
 """The last steps of a core's start: provisioning, ``--buckets`` and the announcement."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Publishes the state of the core to the node's gateways."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress

@@ -5,8 +5,6 @@ new epoch whose only survivor has the new name. The identity is written last, so
 repeats an interrupted change.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 

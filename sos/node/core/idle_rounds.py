@@ -1,7 +1,5 @@
 """Decides which rounds of reports a member may shorten, because nothing has changed."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Registers the issuers of MinIO's variables. The core imports this on first use."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """The periodic work that only the leader does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import partial
 

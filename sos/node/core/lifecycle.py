@@ -1,7 +1,5 @@
 """The lifecycle of the core process: start order, graceful shutdown and fatal stops."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Callable

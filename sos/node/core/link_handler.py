@@ -1,7 +1,5 @@
 """Handles the requests that a node's gateways send to its core."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

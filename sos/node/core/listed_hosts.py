@@ -1,7 +1,5 @@
 """The role of the root password on a node whose command line lists all hosts."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from typing import Final

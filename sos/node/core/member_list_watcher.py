@@ -1,7 +1,5 @@
 """Reacts to changes of Raft's member list, including this node's own promotion and removal."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """The periodic tasks of every member: the report to its peers, and local housekeeping."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ The last position of a dead core stays true. The supervisor gives every later co
 and no gateway outlives its supervisor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

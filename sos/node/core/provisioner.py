@@ -1,7 +1,5 @@
 """Makes the catalog match a node's ``Provisioning`` before the node serves S3."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

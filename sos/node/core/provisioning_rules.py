@@ -3,8 +3,6 @@
 The ``Provisioner`` acts on these decisions, and `sos minio plan` reports them.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 from enum import Enum

@@ -1,7 +1,5 @@
 """Runs Raft over the catalog: start and shutdown, the tick, and events from the transport."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ If the directory fails a check, the node exits with a one-line message and an ex
 is the only member, its next start rebuilds it (see ``sos.cluster.recovery.rebuild``).
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from contextlib import suppress

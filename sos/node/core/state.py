@@ -1,7 +1,5 @@
 """The start-up progress of a core, shared by its lifecycle and its request handlers."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Connects the usage records of a core to its clocks, its counters and its data directory."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from sos.base.names.node_id import name_of

@@ -10,8 +10,6 @@ A gateway that is using the CPU may only be overloaded, so it gets ten times as 
 is waiting for the disk is never killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Set
 from typing import Final

@@ -1,7 +1,5 @@
 """Builds the components of a cluster member and connects them to each other."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Reads and writes the drives from child processes, because a call on a hung drive never ends."""
 
-from __future__ import annotations
-
 import errno
 import os
 import time

@@ -4,8 +4,6 @@ The only write is that directory's drive record. Before it, the directory is a s
 it, the other paths are empty drives of a formed store, which join as any added drive does.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence, Set
 from contextlib import closing

@@ -8,8 +8,6 @@ that takes them.
 One drive serves the admin address, because logins and challenges are local to a node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 import os

@@ -1,7 +1,5 @@
 """The list of a machine's drives, and the rules for which path may run as which drive."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Mapping

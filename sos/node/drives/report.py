@@ -1,7 +1,5 @@
 """Keeps what the supervisor knows about each path, and publishes it to the drives' nodes."""
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

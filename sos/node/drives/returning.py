@@ -6,8 +6,6 @@ member list. Such a drive is *renewed* instead: its log and catalog move to the 
 joins as a new incarnation. It keeps its blobs, which repair verifies and reports.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Checks the settings of a machine with several drives, and derives those of each drive's node."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace

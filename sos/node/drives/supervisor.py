@@ -1,7 +1,5 @@
 """The first process of `sos serve` with several drives. It runs a node's supervisor for each."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Builds the components of a gateway: catalog access, blob storage and the blob port."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Builds a gateway's IAM and STS services. They are imported on first use, to save idle memory."""
 
-from __future__ import annotations
-
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 

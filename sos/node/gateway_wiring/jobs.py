@@ -1,7 +1,5 @@
 """Builds the background workers of gateway 0 and dispatches the jobs that the core sends."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The jobs that the leader repeats. ``jobs`` registers their handlers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS

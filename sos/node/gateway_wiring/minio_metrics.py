@@ -1,7 +1,5 @@
 """Fetches the node's metrics from its core, for the scrapes on the S3 port."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

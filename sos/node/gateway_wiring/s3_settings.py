@@ -1,7 +1,5 @@
 """Derives the settings of the S3 port from the configuration, for gateways and for reports."""
 
-from __future__ import annotations
-
 from sos.base.names.kms_key import KmsKey
 from sos.config.model import Config
 from sos.s3.settings import S3Settings

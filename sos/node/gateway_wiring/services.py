@@ -1,7 +1,5 @@
 """Builds the S3 services and handlers on top of a gateway's components."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from concurrent.futures import Executor
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """The banner that `sos serve` prints on a terminal: addresses, keys and lines to paste."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -6,8 +6,6 @@ therefore belongs to a deleted bucket, and is removed if it is empty.
 The bucket is private and starts empty: files in the folder are not served.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -3,8 +3,6 @@
 The gateways and the admin process reload the file as they do any other certificate.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Both travel as descriptors, so no secret appears on a command line or in an environment.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import mmap

@@ -10,8 +10,6 @@ collector and fills the gaps in the heap. Reference counts still make the core a
 about a third of those pages.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Collects what a start refuses or warns about, so that one run can report all of it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ No rule is defined here. Each function calls what the launcher, the supervisor o
 core calls, but goes on after a refusal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

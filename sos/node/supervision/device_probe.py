@@ -1,7 +1,5 @@
 """Reads from the data directory's device, whose failure an idle node would otherwise miss."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

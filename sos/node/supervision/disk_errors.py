@@ -5,8 +5,6 @@ afterwards, it refuses to start for a while. The record is only a hint. It is wr
 never synced, because the failing disk may not accept it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The supervisor's event loop: signals, timers, and actions posted by other threads."""
 
-from __future__ import annotations
-
 import atexit
 import select
 import signal

@@ -1,7 +1,5 @@
 """The processes of one node: start, restarts, and ordered shutdown."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from enum import Enum

@@ -1,7 +1,5 @@
 """The rules for starting and restarting a node, with a supervisor or in one process."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

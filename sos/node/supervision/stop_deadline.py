@@ -1,7 +1,5 @@
 """The deadline of a shutdown, which is extended while a slow disk makes progress."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.disk_health import spin_up_s

@@ -7,8 +7,6 @@ By default, systemd accepts the message only from the unit's main process. So a 
 supervisor, and the supervisor of one of several drives signals the supervisor of them all.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

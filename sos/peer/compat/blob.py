@@ -15,8 +15,6 @@ A client with TLS says so in a field that legacy servers ignore. A server with T
 HELLO without sending a proof. A valid proof therefore shows that the server has no TLS.
 """
 
-from __future__ import annotations
-
 import hmac
 import struct
 from collections.abc import Callable

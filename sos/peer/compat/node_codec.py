@@ -1,7 +1,5 @@
 """Runs the node port's legacy handshake and frames on one plain connection."""
 
-from __future__ import annotations
-
 from sos.base.timing.clock import IdSource
 from sos.config.cluster_key import KeyRing
 from sos.peer.compat.node_frames import SealedFrameReader, SealedFrameWriter

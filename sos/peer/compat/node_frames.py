@@ -7,8 +7,6 @@ from another connection closes the connection. The length is checked against the
 allocation. The negotiated protocol version selects the MAC.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import struct

@@ -14,8 +14,6 @@ Releases without TLS send zero flags and ignore the peer's. The MACs cover both 
 attacker cannot force a downgrade. Each direction then has its own session key for ``node_frames``.
 """
 
-from __future__ import annotations
-
 import hmac
 import struct
 from collections.abc import Sequence

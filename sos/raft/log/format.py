@@ -6,8 +6,6 @@ also stores the offset up to which the segment was durable when the record was w
 corruption if a later record shows a sync past it, and a torn tail otherwise.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple

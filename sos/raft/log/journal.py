@@ -37,8 +37,6 @@ read from the disk is never asserted: ``load`` and ``SegmentStore.read`` report 
     follower knows of commits that are not synced yet (``follower.check_append``).
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, nullcontext, suppress

@@ -7,8 +7,6 @@ journal may have lost entries that it acknowledged, so it must not vote.
 Corruption in the very last batch can look like a torn tail, because nothing shows a sync past it.
 """
 
-from __future__ import annotations
-
 import bisect
 import os
 from array import array

@@ -6,8 +6,6 @@ time. Between their steps, the loop may read but not change the store. ``journal
 invariants.
 """
 
-from __future__ import annotations
-
 import bisect
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -3,8 +3,6 @@
 The entries belong to a log that this node once had, and may be uncommitted. Nothing is written.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import closing

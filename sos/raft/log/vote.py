@@ -7,8 +7,6 @@ spares, because free space is checked once per message or tick, and a new term c
 once by a vote.
 """
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

@@ -5,8 +5,6 @@ acknowledgements. If this file is lost or cannot be written, the only effect is 
 go undetected.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Mapping

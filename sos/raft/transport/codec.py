@@ -3,8 +3,6 @@
 After the handshake, a frame has the type 0 (ping), 1 (Raft) or 2 (formation).
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from sos.base.limits import FRAME_BYTES_MAX

@@ -3,8 +3,6 @@
 The ``ConnectionOwner`` decides which peers to accept and which of several connections to keep.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The open and pending connections of one node, with their sequence numbers and timeouts."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.limits import PEER_PING_S

@@ -5,8 +5,6 @@ later. Their attempts thus rarely cross, and a connection that only one side can
 restored.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

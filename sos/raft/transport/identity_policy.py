@@ -5,8 +5,6 @@ records what refusals reveal about this node: that it was removed, rolled back, 
 out of a recovery.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from typing import Final

@@ -4,8 +4,6 @@ The probe dials a name that no node can have. The node refuses the connection, a
 carries its node id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

@@ -7,8 +7,6 @@ over from a connected non-member. An unknown incarnation is accepted, because a 
 otherwise never rejoin. If both sides dial at once, the connection from the higher name is kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import field
 from typing import Final

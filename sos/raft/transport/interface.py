@@ -1,7 +1,5 @@
 """The settings, handler interfaces and status records of the node transport."""
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from sos.base.limits import PEER_DEAD_S, PEER_PING_S

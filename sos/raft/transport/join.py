@@ -1,7 +1,5 @@
 """Dials addresses whose node names are unknown, such as those of `--join`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from dataclasses import dataclass

@@ -12,8 +12,6 @@ dropped. If both sides dial at once, the connection from the higher name wins.
 ``ConnectionTable`` tracks the connections, and ``IdentityPolicy`` decides which peers to accept.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Collection, Mapping

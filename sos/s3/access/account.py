@@ -1,7 +1,5 @@
 """Authorizes the operations that name no existing bucket: CreateBucket and the lists of buckets."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed

@@ -5,8 +5,6 @@ list of grants. The owner's account has full access whatever the ACL says, so it
 out. Sources: S3 User Guide, ACL overview; S3 API: PutBucketAcl, PutObjectAcl.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum

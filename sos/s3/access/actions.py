@@ -8,8 +8,6 @@ that is conditional on an ETag also needs ``s3:GetObject``. A missing key is a 4
 caller may list it, and otherwise a 403.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.names.admin_actions import DEPLOY_WEBSITE

@@ -1,7 +1,5 @@
 """Decides which administrative actions a caller has, and which Denies limit them. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

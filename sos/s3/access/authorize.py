@@ -13,8 +13,6 @@ The ``Authorizer`` checks the limits of the access key beforehand. They are chec
 the caller has changed in a view.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Starts the authorization of each request, and opens the catalog session that enforces it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.s3.access.account import AccountAuthorization

@@ -6,8 +6,6 @@ wildcard reveals no bucket, because it would otherwise replace that permission. 
 MinIO's rule instead.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
 

@@ -5,8 +5,6 @@ access is blocked. A deleted setting is stored as an empty value, which enables 
 public access. Sources: S3 API: PutBucketOwnershipControls, PutPublicAccessBlock, CreateBucket.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The permissions that operations on snapshots need besides their declared actions. Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from sos.base.errors import NotAllowed

@@ -9,8 +9,6 @@
 a resource that names a session bypasses step 2. In SOS, nothing does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple

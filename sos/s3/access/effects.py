@@ -5,8 +5,6 @@ right should be allowed, and each removed right denied. ``predict`` decides both
 for the request, so a grant that is reported as void is certainly void.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final, NamedTuple

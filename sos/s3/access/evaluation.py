@@ -3,8 +3,6 @@
 ``sos.s3.access.authorize`` decides when a request needs that, and fences its commands.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 

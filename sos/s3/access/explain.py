@@ -1,7 +1,5 @@
 """Says whether a user or role may perform an action, by the decisions that requests use."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple

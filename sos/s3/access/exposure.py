@@ -4,8 +4,6 @@ Every report that calls a bucket private or public asks ``exposure_of``. A bucke
 neither an anonymous client nor an arbitrary account can use it or any of its objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple

@@ -4,8 +4,6 @@ The token records the state in which the request was authorized. Apply rejects t
 state has changed.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 

@@ -1,7 +1,5 @@
 """The actions whose holder can obtain further rights. Every report on access counts them. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.s3.access.principal import Principal

@@ -5,8 +5,6 @@ allows. The lockout is therefore an inline policy of the group. The Denies of a 
 apply, so requests, reports and nodes of release 0.9.0 all see it without a case of their own.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

@@ -5,8 +5,6 @@ Every report on who has access starts here. The holders are derived from the tab
 out. An issuer that a node's environment variables declare is an ordinary record too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice

@@ -5,8 +5,6 @@ it, and outside MinIO mode an anonymous caller has no use of the key. A bucket p
 its bucket. The actions of each operation are those of the S3 API reference.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -4,8 +4,6 @@
 level read or write. Each operation declares the level that it needs and what it touches.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, assert_never
 
 from sos.base.names.snapshot_names import is_alias

@@ -1,7 +1,5 @@
 """Finds the prefixes that conditions on ``s3:prefix`` tell apart, for a summary of rights. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

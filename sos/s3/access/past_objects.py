@@ -7,8 +7,6 @@ A read also needs its permission on the old object, and on each of its later sta
 does not undo a restriction that was added since, even after the object is deleted or overwritten.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple

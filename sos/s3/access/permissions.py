@@ -5,8 +5,6 @@ policy or an ACL (S3 User Guide, How Amazon S3 authorizes a request). ``decision
 policies of a user, role or session. The limits of an access key are checked separately.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed

@@ -5,8 +5,6 @@ unknown, and in a folder so is its key. Each statement that depends on them is f
 caller's favour, so a predicted denial is certain. A prediction never grants anything.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The sender of a request as policies see it: an account, a user or a role session. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache

@@ -5,8 +5,6 @@ recognized by its Sid, and every other statement is preserved. A ``policy`` is t
 None if the bucket has none.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ The policy and the public access block change one at a time. Each write is fence
 it was computed from, so it never overwrites a concurrent change.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ Most GETs then need two comparisons instead of an evaluation. The result can onl
 outside these prefixes gets the full evaluation.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -4,8 +4,6 @@ A transaction's copy, an undo and a rollback keep the encryption, the storage cl
 the object. Policies therefore see these properties, and never the request's own headers.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import STANDARD_CLASS, KmsLabel

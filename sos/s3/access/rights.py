@@ -5,8 +5,6 @@ Buckets that no policy or limit tells apart get the same decisions. A pattern su
 same rules, such as public ones. The ACLs of objects count only for one bucket.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Generator, Hashable, Iterable, Iterator, Mapping
 from typing import Final

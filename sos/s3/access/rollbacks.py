@@ -10,8 +10,6 @@ that clients have changed in between.
 A search that would outlast the client's timeout ends with a 503, and the retry continues it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from dataclasses import dataclass, field

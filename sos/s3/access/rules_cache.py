@@ -1,7 +1,5 @@
 """A cache of the parsed access settings of buckets."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS

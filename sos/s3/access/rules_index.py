@@ -1,7 +1,5 @@
 """The access rules of all buckets, indexed so that a summary of rights can skip most of them."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import defaultdict

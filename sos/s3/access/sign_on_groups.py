@@ -1,7 +1,5 @@
 """Finds and describes the policies that the groups of an issuer get. Pure."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """Builds the principal of a user, an access key or a session from the catalog's records. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final

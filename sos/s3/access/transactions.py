@@ -13,8 +13,6 @@ The command carries the access epoch and the versions that were read. If apply f
 the handler authorizes all parts again.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

@@ -4,8 +4,6 @@ A fork, diff or rollback covers too many keys to authorize each one. Every state
 the object is resolved against the caller, so a grant is certain. ``prediction`` does the opposite.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

@@ -6,8 +6,6 @@ credentials are rejected only after a lookup behind a read barrier. The later of
 and the trusted time decides their expiry.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

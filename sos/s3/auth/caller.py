@@ -1,7 +1,5 @@
 """The sender of a request: an access key or a session, with its rights in one catalog state."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@ A caller is current for exactly as long as apply would accept its signer id. Rea
 see a change of access at the same log position.
 """
 
-from __future__ import annotations
-
 import hmac
 from typing import TYPE_CHECKING
 

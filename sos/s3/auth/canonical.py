@@ -5,8 +5,6 @@ which clients are known to sign something other than what they send. Source: IAM
 a signed AWS API request".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from itertools import product

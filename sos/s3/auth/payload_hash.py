@@ -5,8 +5,6 @@ not send it. The signature can then be verified only after the body has been rea
 that is still unauthenticated gets a small buffer.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import TYPE_CHECKING, Final
 

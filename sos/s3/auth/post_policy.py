@@ -5,8 +5,6 @@ be covered by a condition, except for the exempt fields listed below. Source: S3
 and POST Policy.
 """
 
-from __future__ import annotations
-
 import binascii
 import hmac
 import json

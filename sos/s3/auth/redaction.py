@@ -1,7 +1,5 @@
 """Keeps SSE-C customer keys and session tokens out of errors that quote a request. Pure."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from typing import Final

@@ -5,8 +5,6 @@ newest ending at the time of its issue. Any later ending for that person invalid
 the result does not depend on the clocks of nodes.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace

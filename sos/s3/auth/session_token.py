@@ -5,8 +5,6 @@ base64. The temporary access key is the associated data, so a token is valid wit
 secret key is derived from the seal and the ciphertext, so it is stored nowhere.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import re

@@ -6,8 +6,6 @@ header, the path and a fixed list of query parameters. The holder of a URL can a
 parameter, so no other parameter may select the operation or act as a header.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 from base64 import b64encode

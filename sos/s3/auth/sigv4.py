@@ -7,8 +7,6 @@ signature. Signatures, secrets and signing keys are never logged, and no error c
 Source: S3 API, Authenticating Requests (AWS Signature Version 4).
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -1,7 +1,5 @@
 """The request headers and the result document of GetObjectAttributes. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 

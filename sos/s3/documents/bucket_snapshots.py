@@ -1,7 +1,5 @@
 """The cursors and answers of the snapshot API (docs/reference/admin-api.md). Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final

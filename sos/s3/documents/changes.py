@@ -1,7 +1,5 @@
 """Renders a page of the change feed as JSON. Pure. See docs/reference/s3-compatibility.md."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import msgspec

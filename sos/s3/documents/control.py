@@ -1,7 +1,5 @@
 """The documents of the S3 Control API, version 2018-08-20. Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, Tags, parse_tag_nodes, render_tags

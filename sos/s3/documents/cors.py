@@ -3,8 +3,6 @@
 The first matching rule applies. See PutBucketCors in the S3 API, and the Fetch standard, 3.2.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

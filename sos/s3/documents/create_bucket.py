@@ -1,7 +1,5 @@
 """Validates the location, tags, ACL and object ownership that a CreateBucket asks for. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.catalog.schema.model import BucketSetting

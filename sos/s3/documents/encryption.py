@@ -1,7 +1,5 @@
 """Parses and renders a bucket's encryption configuration (S3 API: PutBucketEncryption). Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.security.encryption_default import BucketEncryption

@@ -3,8 +3,6 @@
 Source: S3 User Guide, "Event message structure".
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 from urllib.parse import quote_plus
 

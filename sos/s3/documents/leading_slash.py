@@ -1,7 +1,5 @@
 """The document of ``?sos-leading-slash``. Pure."""
 
-from __future__ import annotations
-
 from sos.s3.protocol.xml import child_texts, parse_document
 from sos.shared.leading_slash import ROOT
 

@@ -5,8 +5,6 @@ The format is that of PutBucketLifecycleConfiguration in the S3 API.
 class, so it refuses transition rules.
 """
 
-from __future__ import annotations
-
 import hashlib
 from base64 import b64encode
 from dataclasses import replace

@@ -4,8 +4,6 @@ A record is that of a webhook, with the differences that MinIO's clients rely on
 URL-encoded, and the event has MinIO's name.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

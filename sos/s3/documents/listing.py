@@ -12,8 +12,6 @@ expires. Each page is one snapshot of the catalog, but a listing as a whole is n
 A truncated page may be short after very many delete markers, but it always has an entry.
 """
 
-from __future__ import annotations
-
 import binascii
 import hmac
 import re

@@ -3,8 +3,6 @@
 Rendering runs on the event loop, so a page of 1,000 keys must take only about a millisecond.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

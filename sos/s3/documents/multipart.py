@@ -1,7 +1,5 @@
 """The request and response documents of multipart uploads. Pure."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@ Source: S3 API, PutBucketNotificationConfiguration; S3 User Guide, "Configuring 
 using object key name filtering".
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 from itertools import combinations

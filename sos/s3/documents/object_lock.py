@@ -4,8 +4,6 @@ The formats are those of PutObjectLockConfiguration, PutObjectRetention and PutO
 the S3 API. ``sos.catalog.schema.buckets.object_lock`` decides what a lock forbids.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.buckets.object_lock import DefaultRetention

@@ -4,8 +4,6 @@ Each answer is the one that AWS gives when the configuration is unset. The calle
 that the bucket exists.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.s3.errors import (

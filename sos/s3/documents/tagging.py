@@ -3,8 +3,6 @@
 The rules are those of the S3 User Guide, object tagging.
 """
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Iterable, Mapping
 from typing import Final

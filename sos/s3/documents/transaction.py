@@ -4,8 +4,6 @@ docs/reference/s3-compatibility.md describes both. An error about one operation 
 its index, in the message and in the element ``Operation`` or ``Condition``.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Renders the body of a webhook request, in the format of AWS or of MinIO. Pure."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import quote_plus
 

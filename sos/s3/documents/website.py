@@ -3,8 +3,6 @@
 ``FallbackDocument``, ``Snapshot`` and ``SnapshotMissing`` are extensions, which AWS's SDKs skip.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The ACL operations of buckets and objects, and GetBucketPolicyStatus."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from sos.catalog.schema.model import BucketSetting, Stored

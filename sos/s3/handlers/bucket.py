@@ -1,7 +1,5 @@
 """The operations on buckets, including stubs for sub-resources that SOS does not implement."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.versions import has_lock

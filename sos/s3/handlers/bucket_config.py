@@ -4,8 +4,6 @@ One table describes all document types. The catalog stores a canonical encoding 
 and not the bytes that the client sent.
 """
 
-from __future__ import annotations
-
 import hashlib
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final

@@ -1,7 +1,5 @@
 """Serves the snapshot API. The ordinary handlers serve the objects of a snapshot."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import TYPE_CHECKING, Final

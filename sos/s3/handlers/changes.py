@@ -1,7 +1,5 @@
 """Serves a bucket's change feed: pages with long polling, and MinIO's stream of notifications."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """How a handler names its operation, and the checks and errors that several handlers share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 

@@ -3,8 +3,6 @@
 An entry shows only what HeadObject and GetObjectTagging would give the caller.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 

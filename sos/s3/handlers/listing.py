@@ -1,7 +1,5 @@
 """Lists buckets, keys and object versions. Each page comes from one catalog view."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from sos.catalog.schema.model import NULL_VERSION

@@ -1,7 +1,5 @@
 """Serves the mirror API. No other S3 operation returns ciphertext or a data key."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The S3 operations on multipart uploads."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING

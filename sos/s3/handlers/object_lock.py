@@ -1,7 +1,5 @@
 """GetObjectRetention, PutObjectRetention, GetObjectLegalHold, PutObjectLegalHold."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import ObjectLock, Stored

@@ -1,7 +1,5 @@
 """GetObject, HeadObject, and the reads of an object's tags, attributes and annotations."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption

@@ -1,7 +1,5 @@
 """PutObject, CopyObject, DeleteObject, DeleteObjects, and changes of object tags."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

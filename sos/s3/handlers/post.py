@@ -1,7 +1,5 @@
 """PostObject: an upload from an HTML form, authenticated by a signed policy in its fields."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
 

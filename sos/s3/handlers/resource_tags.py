@@ -1,7 +1,5 @@
 """S3 Control's ListTagsForResource, TagResource and UntagResource, for buckets."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import TYPE_CHECKING
 

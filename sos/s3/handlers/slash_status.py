@@ -1,7 +1,5 @@
 """``GET /bucket?sos-leading-slash&x-status``: the grants that break if slashes are dropped."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from itertools import islice

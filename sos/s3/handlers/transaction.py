@@ -1,7 +1,5 @@
 """Transactions and RenameObject."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from contextlib import nullcontext

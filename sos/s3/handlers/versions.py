@@ -1,7 +1,5 @@
 """Finds the object version that an ACL or object lock operation addresses."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from sos.catalog.schema.results import Rejection

@@ -3,8 +3,6 @@
 AWS's clients cannot state the extensions, so a PUT keeps those that its document omits.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

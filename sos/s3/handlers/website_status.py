@@ -1,7 +1,5 @@
 """``GET /bucket?website&x-status``: a site's address on this node, and why it is not public."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple

@@ -10,8 +10,6 @@ The connection guarantees the following:
 - A connection that stays open is always positioned at the start of the next request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import TYPE_CHECKING, Final, Protocol, cast

@@ -3,8 +3,6 @@
 A gateway that blocks its loop stops responding, and is then considered down.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

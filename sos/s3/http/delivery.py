@@ -5,8 +5,6 @@ once, and accepts more only after a third of them has been sent. TLS also hides 
 below its own.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.base.limits import BODY_IDLE_S_MAX, CLIENT_BYTES_S_MIN, KIB

@@ -4,8 +4,6 @@ This module works on the raw request target and header bytes. A decoded path wou
 signatures cover the bytes as they were sent.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Final, NamedTuple

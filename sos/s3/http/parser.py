@@ -8,8 +8,6 @@ Where RFC 9112 leaves a choice, the parser is strict, so that no proxy can read 
 differently.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -11,8 +11,6 @@ If all addresses are trusted, the leftmost is the client. A missing address or s
 the proxy's connection. A client given as ``unknown`` or ``_name`` has no ``aws:SourceIp``.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network

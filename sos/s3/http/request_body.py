@@ -1,7 +1,5 @@
 """Receives a request body, removes its transfer coding, and applies backpressure to the socket."""
 
-from __future__ import annotations
-
 import asyncio
 from copy import copy
 from math import inf

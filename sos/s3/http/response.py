@@ -11,8 +11,6 @@ A slot is never held for long while waiting for a client, so stalled clients can
 ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The S3 port's server: accepts connections, enforces limits and deadlines, and drains on close."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast

@@ -5,8 +5,6 @@ evicted for a new one only while they hold over a quarter of the slots or of the
 Without that threshold, each new connection would evict the previous one, and none would be served.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

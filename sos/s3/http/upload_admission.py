@@ -5,8 +5,6 @@ each buffers only one socket read and waits for a processing slot. A slot is nev
 waiting for a client, so stalled clients cannot starve active ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor

@@ -10,8 +10,6 @@ A grant keeps the source's number or id, and therefore matches nobody, until an 
 confirms the namesake. The grant matches again if the policy returns to its original cluster.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Reports how the protection of a copied bucket differs from that of the original. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Final

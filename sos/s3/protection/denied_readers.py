@@ -8,8 +8,6 @@ A condition on the request, such as its address, can be true or false. Equal con
 same value in both buckets, so a restriction that covers both is no difference.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads the protection of a bucket from a live view or from the rows of a backup."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from dataclasses import replace

@@ -6,8 +6,6 @@ Conditions are opaque digests that are assumed to be independent, so a reworded 
 a difference.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from itertools import product
 from math import prod

@@ -1,7 +1,5 @@
 """Stops a fork that someone could read although the source refuses them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from sos.catalog.schema.model import AccountId

@@ -9,8 +9,6 @@ while it is active, and a translation disables it like any grant to a name:
   guard is disabled, the fallback applies to every user and role.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final

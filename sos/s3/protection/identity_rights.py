@@ -5,8 +5,6 @@ evaluated here. Every other condition is replaced by a digest, because its value
 The rules serve only for reports, and never authorize a request.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping

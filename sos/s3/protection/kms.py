@@ -4,8 +4,6 @@ Objects and defaults store no name that counts, so they move as they are. Applic
 name the key, and SOS rewrites neither.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final

@@ -4,8 +4,6 @@ A policy is bound to unique ids, so a Deny ends with the deletion of its user, a
 a new user of the same name. Every report of such a Deny comes from here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -1,7 +1,5 @@
 """Narrows a bucket's protection until it is no more open than another."""
 
-from __future__ import annotations
-
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting

@@ -1,7 +1,5 @@
 """Adds the Denies of one bucket policy to another. Both policies must use one cluster's ids."""
 
-from __future__ import annotations
-
 import json
 
 from sos.catalog.schema.buckets.protection import BucketProtection

@@ -1,7 +1,5 @@
 """Builds the description that a source sends to a mirror: a bucket's protection and its users."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice

@@ -18,8 +18,6 @@ provides the grants, and differing lifecycle rules are paused. Mirrored objects 
 retention and legal hold, which are shown and enforced once the bucket has object lock.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Reports the stored policies that have a Deny which can never match."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.catalog.rules.stored_policies import StoredPolicy

@@ -1,7 +1,5 @@
 """Reads a described bucket's policy, and resolves its account numbers and ids to names. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Final

@@ -1,7 +1,5 @@
 """Reduces sign-in rights and role trust policies to rules that two sites can compare."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 

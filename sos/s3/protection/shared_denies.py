@@ -1,7 +1,5 @@
 """Identifies the Denies that a bucket's policy shares with the bucket at another site."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection, Iterable

@@ -1,7 +1,5 @@
 """Reports how the protection after a rollback or fork differs from that of the snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """Keeps a promotion from publishing what its source has made private since the last round."""
 
-from __future__ import annotations
-
 import json
 
 from sos.catalog.schema.buckets.protection import BucketProtection

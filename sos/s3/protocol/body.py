@@ -6,8 +6,6 @@ One block is hashed while the next is received, so an upload holds at most two b
 connection's queue.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final

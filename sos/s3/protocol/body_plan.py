@@ -1,7 +1,5 @@
 """Decides how to read a request body: its length, framing, digests and size limit. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import replace

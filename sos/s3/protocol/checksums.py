@@ -13,8 +13,6 @@ A read returns checksums only with ``x-amz-checksum-mode: ENABLED``. SDKs verify
 bytes received, so a response for part of an object must not carry the whole object's checksum.
 """
 
-from __future__ import annotations
-
 import binascii
 import hashlib
 from base64 import b64encode

@@ -5,8 +5,6 @@ may be committed until ``finish`` has returned. The output and the errors do not
 input is split. Source: S3 API, Signature Version 4 chunked uploads and trailing headers.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

@@ -9,8 +9,6 @@ times compared in whole seconds. An invalid date, a future ``If-Modified-Since``
 and a list of ranges are all ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -6,8 +6,6 @@ clients do not encode the value. Others encode all of it as a form value, which 
 them (``RequestAuthorization.source_access``).
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 AWS no longer sends the element. MinIO sends it, and programs written against MinIO may require it.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -14,8 +14,6 @@ and CompleteMultipartUpload need the key only if the upload has a checksum algor
 key they return no checksums, which would confirm a guess of the content.
 """
 
-from __future__ import annotations
-
 import hashlib
 from base64 import b64decode, b64encode
 from typing import TYPE_CHECKING, Final

@@ -5,8 +5,6 @@ file is an error. The result does not depend on how the input is split. Sources:
 Object; RFC 7578; RFC 2046, 5.1.1.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import unquote

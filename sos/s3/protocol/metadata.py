@@ -3,8 +3,6 @@
 Sources: S3 API: PutObject; S3 User Guide, Working with object metadata.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Mapping

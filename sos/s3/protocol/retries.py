@@ -1,7 +1,5 @@
 """The headers with which AWS SDKs mark the attempts of one call."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

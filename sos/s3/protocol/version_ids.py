@@ -5,8 +5,6 @@ cluster's secret. The MAC lets SOS reject ids that it never issued. An id has 24
 characters, and is the same on every node.
 """
 
-from __future__ import annotations
-
 import binascii
 import hashlib
 import hmac

@@ -4,8 +4,6 @@ Responses do not use lxml, for two reasons. AWS writes characters that XML 1.0 f
 such as ``&#x1;``, which lxml rejects. Listings are also on a hot path.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence

@@ -7,8 +7,6 @@ check numeric ranges, and rules that relate several elements.
 Source: the request syntax of each operation in the S3 API reference.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace

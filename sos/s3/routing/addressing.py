@@ -1,7 +1,5 @@
 """Finds the bucket and the key in a request's host and path. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 from urllib.parse import quote
 

@@ -4,8 +4,6 @@ Routing, the rule for unknown parameters, permissions and the limits of access k
 derived from these declarations. See "An S3 operation" in docs/contributing/changing.md.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final

@@ -8,8 +8,6 @@ unknown headers are ignored. For a configuration that SOS lacks, GET reports tha
 DELETE succeeds. PUT succeeds only if it states the default.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.names.bucket_names import is_bucket_name

@@ -1,7 +1,5 @@
 """Lookup tables over the declarations of all S3 operations. Pure."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from sos.s3.routing import operations

@@ -13,8 +13,6 @@
 - In a presigned URL, ``x-amz-*`` parameters act as headers.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX

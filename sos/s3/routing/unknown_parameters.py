@@ -11,8 +11,6 @@ also add parameters that mean nothing to S3, such as ``?v=3`` or ``?utm_source=m
 - Every other parameter is ignored.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

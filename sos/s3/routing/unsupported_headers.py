@@ -4,8 +4,6 @@ Ignoring a condition, a lock, an ACL or an encryption header could lose or expos
 a 501 that names it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Reads a site's pages, with validators and cache headers that stay correct after an undo."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from dataclasses import replace

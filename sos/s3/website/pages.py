@@ -1,7 +1,5 @@
 """Chooses and authorizes the answer to a visitor in one view, and thus from one release."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from sos.base.errors import NotAllowed

@@ -1,7 +1,5 @@
 """Reduces a request on the website port to a bucket, a key and a browser's headers."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from html import escape

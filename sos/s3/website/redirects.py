@@ -1,7 +1,5 @@
 """Routing rules and the responses that redirect a visitor."""
 
-from __future__ import annotations
-
 from string import punctuation
 from typing import Final
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Finds the routing rules that can never match, with the function that serves visitors."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final, get_args
 

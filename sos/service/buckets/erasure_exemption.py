@@ -4,8 +4,6 @@ The mark is on the blob. A blob that several buckets share therefore follows the
 uploaded to, until this is called for another of them. An encoded blob stays encoded.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Finds the lost objects that a rollback would meet, for its preview and for older clusters."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from itertools import islice

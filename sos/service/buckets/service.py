@@ -1,7 +1,5 @@
 """Creates, deletes, configures and lists buckets, and lists their keys and versions."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Creates, lists, compares and deletes bucket snapshots, and runs rollbacks and forks."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import contextmanager, suppress
 from dataclasses import replace

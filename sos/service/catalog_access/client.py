@@ -4,8 +4,6 @@ Nothing here authorizes. Background workers and authentication use the client di
 services reach it only through a ``CatalogSession``.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import contextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The clock that dates writes, and by which credentials expire."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from sos.base.timing.clock import Clock

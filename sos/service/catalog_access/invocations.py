@@ -6,8 +6,6 @@ after the body has been read. Nodes of different releases must compute the same 
 inputs use the catalog's stored encodings.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -4,8 +4,6 @@ A generation and an applied index identify one state of the catalog. The cache i
 changes.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@ A retention cannot be shortened afterwards. Its date does not show whether the c
 a client on the same machine computes its own dates from that clock too.
 """
 
-from __future__ import annotations
-
 from sos.catalog.rules import decide
 from sos.catalog.rules.trusted_time import assuming
 from sos.catalog.rules.versions import default_retention

@@ -7,8 +7,6 @@ Apply rejects a stale epoch, and the session then authorizes the request again a
 The services hold no catalog client, so they cannot read or propose without a session.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace

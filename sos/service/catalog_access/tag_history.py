@@ -1,7 +1,5 @@
 """Raises the feature level of an upgraded cluster when a policy needs objects' last tags."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.base.features import LEVEL_PROTECTION

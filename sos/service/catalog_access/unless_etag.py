@@ -4,8 +4,6 @@ The gateway reads the key's ETag, and proposes the write on the condition that t
 that ETag. The write is therefore atomic, and its log entry needs no feature level.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

@@ -5,8 +5,6 @@ data is the part number and a flag that marks the last block. Each body has its 
 from the data key and a random salt, so no nonce is used twice with one key.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

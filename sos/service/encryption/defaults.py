@@ -6,8 +6,6 @@ therefore writes in clear only if a view at most ``DEFAULT_LEASE_S`` old shows n
 A call that changes a default waits for longer than that, so every later write sees the change.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Chooses the encryption of a write whose request names none. Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from sos.catalog.rules.encryption_default import bucket_encryption, requires_encryption

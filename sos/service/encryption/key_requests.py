@@ -1,7 +1,5 @@
 """The key that a request asks for, and the reasons why it cannot be used. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import field
 from enum import Enum
 from typing import Final

@@ -4,8 +4,6 @@ A data key is stored only in wrapped form: under the master key for SSE-S3, and 
 key for SSE-C. A wrong customer key fails to unwrap it, so nothing else of that key is stored.
 """
 
-from __future__ import annotations
-
 from dataclasses import field
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Encrypts uploads and decrypts reads while they stream. Large chunks go to a thread."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final, Self

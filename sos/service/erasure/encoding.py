@@ -1,7 +1,5 @@
 """Computes the fragments of a blob one block at a time, and verifies that they decode."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing
 

@@ -4,8 +4,6 @@ A target closes a stream after 30 idle seconds, so that limit must allow about 1
 fragment of the scheme.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, suppress

@@ -12,8 +12,6 @@ writes replicas.
 A store that receives a conversion falls back to its ``StreamingEncoder`` instead.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from enum import StrEnum, auto
 from typing import TYPE_CHECKING, Final

@@ -7,8 +7,6 @@ After a failure the bytes are gone, so the sender must repeat the body. Only a M
 this encoder: it can repeat a body, and its disks have no space for whole replicas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ Later reads use the local catalog. Each is authorized in its own view, and a vie
 event also shows every earlier revocation.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ them. A waiter for a quiet prefix of a busy bucket therefore costs nothing. A wa
 position here, and reads the events under its own authorization.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from contextlib import ExitStack

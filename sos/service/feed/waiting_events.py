@@ -1,7 +1,5 @@
 """Keeps the deletion of a bucket, or a change of its rules, from dropping events that wait."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Presents the bytes of an imported version as uploads, verifies them, and reads them back."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re

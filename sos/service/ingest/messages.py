@@ -4,8 +4,6 @@ An *origin* identifies a version at its source. It is stored with the imported v
 run can tell what it has copied from what a client wrote.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from functools import cache
 from typing import Annotated, Any, Final

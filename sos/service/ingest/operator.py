@@ -1,7 +1,5 @@
 """The session in which the operator writes to a bucket on behalf of its owner."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

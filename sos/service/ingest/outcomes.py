@@ -1,7 +1,5 @@
 """Translates the results of commands into the outcomes of the ingest routes. Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import SosError, Unavailable

@@ -1,7 +1,5 @@
 """Describes what a catalog stores as ingest messages, for another cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from sos.base.features import LEVEL_MIRRORS

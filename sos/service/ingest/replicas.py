@@ -11,8 +11,6 @@ them throughout. If the blob is deleted during its write, the gateway deletes th
 them to the sweep during a hold.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress

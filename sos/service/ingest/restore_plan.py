@@ -1,7 +1,5 @@
 """The message with which a bucket restore asks who could read its result."""
 
-from __future__ import annotations
-
 from sos.base.values import value
 
 

@@ -4,8 +4,6 @@ The id of such an upload ends with a fixed mark in place of random bytes. If a g
 it can abort the upload, the next import of the key or ``abort_idle_uploads`` finds it by that mark.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ Each change is one command. The core puts commands that wait together into one l
 caller gets few entries by running many changes at once.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from itertools import chain, islice

@@ -5,8 +5,6 @@ bytes. Its other 80 bits derive from the body's random id. If only the hint matc
 compare SHA-256 digests of each 32 MiB.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from typing import Final

@@ -4,8 +4,6 @@ It reads what an S3 client would list and get. It uses no snapshot, diff or body
 of the code that converts records for a round.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import asdict
 from typing import Final

@@ -3,8 +3,6 @@
 ``encode`` and ``decode`` of ``sos.service.ingest.messages`` convert these messages.
 """
 
-from __future__ import annotations
-
 from dataclasses import field
 from typing import Final, NamedTuple
 

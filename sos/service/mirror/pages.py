@@ -1,7 +1,5 @@
 """Reads the pages that a source sends to a mirror: a snapshot's objects, or its differences."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple

@@ -32,8 +32,6 @@ Encrypted objects travel as ciphertext. An SSE-S3 data key is wrapped with AES-S
 derived from the caller's secret, and an SSE-C data key stays wrapped under the customer's key.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -6,8 +6,6 @@ After an unknown outcome it stays, and garbage collection decides. See
 docs/internals/blob-lifecycle.md.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from functools import partial
 from typing import TYPE_CHECKING, Final

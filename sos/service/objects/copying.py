@@ -13,8 +13,6 @@ SSE-S3 to SSE-S3 shares the body and the data key, unless the source has parts. 
 encryption on either side writes a new body.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial

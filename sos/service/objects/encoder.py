@@ -1,7 +1,5 @@
 """What an upload needs of erasure coding. ``sos.service.erasure.on_arrival`` implements it."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Protocol
 

@@ -7,8 +7,6 @@ when the local catalog may be too far behind to show a deletion in time, or no v
 See docs/internals/blob-lifecycle.md, "Pins".
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing, suppress
 from dataclasses import dataclass, field

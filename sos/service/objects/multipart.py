@@ -1,7 +1,5 @@
 """Creates, fills, completes, aborts and lists multipart uploads."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Reads multipart objects: maps a byte range to parts, and streams those parts in order."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from itertools import accumulate
 from typing import TYPE_CHECKING, NamedTuple, Protocol, Self

@@ -3,8 +3,6 @@
 CopyObject and UploadPartCopy also read their source through this module.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

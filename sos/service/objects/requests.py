@@ -1,7 +1,5 @@
 """The arguments and results of the object and multipart services."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from sos.base.values import value

@@ -1,7 +1,5 @@
 """Presents the bytes of a stored object as an upload, for copies that must read their source."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from contextlib import asynccontextmanager

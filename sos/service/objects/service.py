@@ -4,8 +4,6 @@ A write first makes its bytes durable on a write quorum, and then proposes one c
 of applying that command is the answer.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """A transaction as a client asks for it, before the bodies of its puts are staged. Pure."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from sos.base.values import value

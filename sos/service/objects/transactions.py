@@ -1,7 +1,5 @@
 """Commits transactions. A rename is a transaction with one move."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import TYPE_CHECKING, Final, NamedTuple
 

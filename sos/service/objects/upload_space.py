@@ -4,8 +4,6 @@ A client chooses the size that it announces, so a refusal alone proves nothing a
 is reported only while the nearly full members are enough to explain it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 

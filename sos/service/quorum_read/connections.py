@@ -9,8 +9,6 @@ come with the last index, and role 2 (leader) with the commit index. 0.5.0 reads
 means no position. An older release rejects the route.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Callable

@@ -9,8 +9,6 @@ A leader that has committed nothing in its term, or runs an older release, repli
 index. A catalog at that index is current too, but the index is never given to a core.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Set
 from enum import Enum

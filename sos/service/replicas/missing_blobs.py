@@ -1,7 +1,5 @@
 """Finds the blobs that no reachable member can supply, and the objects that use them."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncIterator

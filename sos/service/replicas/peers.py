@@ -1,7 +1,5 @@
 """The addresses of the members' blob ports, as the local core reports them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from sos.base.free_space import ROOM_BITS

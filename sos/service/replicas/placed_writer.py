@@ -4,8 +4,6 @@ Members that are known to be down or full are passed over before the first byte.
 cannot be read twice, so a member that fails later is substituted by copying a finished replica.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

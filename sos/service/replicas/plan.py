@@ -8,8 +8,6 @@ holder has those R replicas verified, and then drops its own. A replica on an un
 never justifies a drop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cached_property, partial
 from typing import NamedTuple

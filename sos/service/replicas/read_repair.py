@@ -1,7 +1,5 @@
 """Fetches the intact row of a corrupt inline body from another member, over the blob port."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

@@ -11,8 +11,6 @@ A write enters the window when its body is complete and its syncs are due, so a 
 no slot. Until then, flow control limits the write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing

@@ -1,7 +1,5 @@
 """Findings about free space, the number of replicas, erasure coding, repair, balance and zones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Diagnoses a cluster from one node's status, and recommends what to do."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

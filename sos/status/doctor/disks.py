@@ -1,7 +1,5 @@
 """Findings about each blob directory of each member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.base.reporting.log_text import printable

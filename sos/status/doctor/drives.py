@@ -3,8 +3,6 @@
 Each drive with a problem gets one finding, which replaces the findings about its consequences.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final
 

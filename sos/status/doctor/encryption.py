@@ -1,7 +1,5 @@
 """The findings about encryption: master keys, and TLS between nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.base.names.kms_key import MASTER_KEY_SETTING

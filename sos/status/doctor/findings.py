@@ -1,7 +1,5 @@
 """The types of the findings of `sos doctor`."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 from sos.base.values import value

@@ -1,7 +1,5 @@
 """Findings about single members, their disks and their number."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.base.limits import DISK_RESERVE_BYTES

@@ -1,7 +1,5 @@
 """Findings about memory: a budget above the limit, and catalogs that have outgrown the cache."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import ceil
 from typing import Final

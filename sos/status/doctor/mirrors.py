@@ -1,7 +1,5 @@
 """The findings about mirrors."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The runbooks that the findings of `sos doctor` refer to."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The reminder to raise the feature level after an upgrade."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.base.features import LIMITS_BELOW

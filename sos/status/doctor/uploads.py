@@ -1,7 +1,5 @@
 """The finding about a node that refuses uploads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """A store that a restore or a conversion runs for itself. It accepts no S3 client."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

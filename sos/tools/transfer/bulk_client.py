@@ -1,7 +1,5 @@
 """The client of the bulk channel (``sos.admin.bulk``): sessions, calls and retries."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

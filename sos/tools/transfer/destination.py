@@ -3,8 +3,6 @@
 ``locations.open_destination`` opens one. A file's name is a relative path with ``/`` as separator.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The ``Transport`` of commands, which send a few small requests and use no proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import defaultdict

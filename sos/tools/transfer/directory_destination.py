@@ -1,7 +1,5 @@
 """A destination in a local or mounted directory. File operations run in threads."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -3,8 +3,6 @@
 Rows and inline bodies come from that file. The node supplies the blob files that it names.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import tempfile

@@ -5,8 +5,6 @@ Every stream resumes by itself after a lost connection, and raises BulkInterrupt
 no progress for a minute.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence

@@ -5,8 +5,6 @@ Every method is idempotent and retries while the cluster is unavailable. It then
 the bucket does not exist or the disk is full. Any other failure is the ``Outcome`` of one change.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial

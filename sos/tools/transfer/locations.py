@@ -1,7 +1,5 @@
 """Opens the destination that a command-line argument names."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import AsyncIterator, Mapping

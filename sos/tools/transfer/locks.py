@@ -17,8 +17,6 @@ files. A ``create`` fails at the expired claim of a ``prune`` that it cannot del
 prune could resume.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

@@ -1,7 +1,5 @@
 """Finds out what the members of a cluster can store, before an import or a restore sends it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Counts the progress of a long transfer. The command line displays it."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import deque

@@ -3,8 +3,6 @@
 Every method retries while the cluster is unavailable, and raises as ``BulkClient.call`` does.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """The ``Transport`` of backup, restore and import, built on aiohttp."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Mapping, Sequence

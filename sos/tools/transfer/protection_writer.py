@@ -1,7 +1,5 @@
 """Gives a bucket the protection of its original, for an import and for a restore."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.errors import SosError

@@ -1,7 +1,5 @@
 """Runs the coroutine of a tool until it ends or a signal stops it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable

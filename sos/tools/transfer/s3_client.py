@@ -4,8 +4,6 @@ The client sends keys exactly as given, and never decodes a body. It retries eve
 so callers must send only idempotent ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

@@ -4,8 +4,6 @@ Listings do not show the archive tiers of Intelligent-Tiering, so a backup canno
 in those tiers. Only a read of such a pack fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from datetime import datetime

@@ -1,7 +1,5 @@
 """The URL, the region and the trusted authorities of an S3 store. None of them needs a key."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

@@ -1,7 +1,5 @@
 """The keys for an S3 store, and their renewal during a long run."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -5,8 +5,6 @@ files and programs from SOS, because botocore would reject a byte order mark, hi
 prompts, and wait for a program forever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

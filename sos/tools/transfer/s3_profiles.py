@@ -3,8 +3,6 @@
 Source: AWS SDKs and Tools Reference Guide, "Shared config and credentials files".
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

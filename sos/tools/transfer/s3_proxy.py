@@ -3,8 +3,6 @@
 ``all_proxy`` is not read. Connections to the admin port never use a proxy.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from base64 import b64encode
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The replies and errors of an S3 store, as the tools' S3 client reports them. Pure."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Mapping, Sequence

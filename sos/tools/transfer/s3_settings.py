@@ -1,7 +1,5 @@
 """How to reach an S3 store, from a flag, the standard AWS variables and an AWS profile."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """botocore's STS client, with the endpoint, the proxy and the trusted authorities of SOS."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

@@ -9,8 +9,6 @@ A setting follows the objects only if it could refuse an object, or would report
 as a new write. ``LateStep`` lists these settings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import Enum, auto
 

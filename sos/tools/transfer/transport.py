@@ -4,8 +4,6 @@ Commands use ``direct_transport``, which loads quickly. Backup, restore and impo
 ``pooled_transport``, which runs many transfers in one thread and supports proxies.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping, Sequence
 from typing import ClassVar, Protocol

@@ -3,8 +3,6 @@
 The caller reads its source and judges failures. This module orders and batches the writes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterable, Awaitable, Callable
 from dataclasses import dataclass, field

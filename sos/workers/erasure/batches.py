@@ -1,7 +1,5 @@
 """Decides which changes of blobs share their syncs and a log entry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 

@@ -11,8 +11,6 @@ they have the blob's own id. Their members are asked to report them, and apply d
 encoded blob does not need.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress

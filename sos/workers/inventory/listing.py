@@ -3,8 +3,6 @@
 Ids are spread over the directories by their last byte, so each window reads all directories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Runs this node's inventory: at full speed on request, and routinely within the disk budget."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The position of an inventory pass, and the file that preserves it across restarts."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

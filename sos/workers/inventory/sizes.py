@@ -6,8 +6,6 @@ seek for each file, so each disk is sampled. If one size is wrong, all files of 
 checked.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ like a difference. Each difference is therefore checked again against the curren
 A blob on which listing and row agree costs no lookup, unless ``sizes`` samples it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence

@@ -5,8 +5,6 @@ survive a change of leader. They use the leader's clock, and a wrong clock only 
 early or late.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

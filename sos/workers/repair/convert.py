@@ -6,8 +6,6 @@ Blobs stay as they are while fewer than K+M members are reachable and have room,
 available members would survive fewer zone failures than the usual targets.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Sequence

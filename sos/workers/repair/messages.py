@@ -3,8 +3,6 @@
 ``Order`` and ``Counts`` travel between nodes of different releases, so a new field needs a default.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 
 from msgspec import Struct

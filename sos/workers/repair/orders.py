@@ -5,8 +5,6 @@ connection cancels the work. A member of an older release lacks the route, so th
 range for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing

@@ -14,8 +14,6 @@ never searches below the GC watermark, which is about seven hours old, and a new
 there. A substitute for a member that stays full keeps its replica until the next full pass.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

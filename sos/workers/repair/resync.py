@@ -7,8 +7,6 @@ The blobs that survive the fewest failures go first. One order can take days, so
 more endangered meanwhile get orders of their own, which run beside it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator

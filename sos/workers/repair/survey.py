@@ -1,7 +1,5 @@
 """The leader's permanent job, which reads the holder sets and reports which members have work."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Iterable

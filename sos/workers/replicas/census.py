@@ -3,8 +3,6 @@
 The job runs in a gateway, because reading all holder sets would stall the core.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple

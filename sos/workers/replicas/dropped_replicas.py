@@ -8,8 +8,6 @@ move chooses a node that still has the row, the node verifies its file, clears t
 the replica as gained.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from functools import partial

@@ -9,8 +9,6 @@ is still listed. If a gateway dies with unsent reports, the inventory comparison
 them. See docs/internals/blob-lifecycle.md, "Replica reports".
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol

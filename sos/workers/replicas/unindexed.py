@@ -5,8 +5,6 @@ module presents those rows in the terms of the index. At level 10 the rows are g
 member's counters remain. It runs in a gateway, and reads in pages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection

@@ -1,7 +1,5 @@
 """Restores the inline bodies that the startup check found corrupt, once the cluster is up."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Final

@@ -4,8 +4,6 @@ The request is a list of blob ids. The response has 16 bytes of id and one byte 
 blob. ``pull`` does the work.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol

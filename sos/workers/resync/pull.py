@@ -7,8 +7,6 @@ The same requests can be made without downloads. The member then only verifies t
 has, and corrects the catalog.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence

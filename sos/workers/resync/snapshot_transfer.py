@@ -4,8 +4,6 @@ A gateway writes a consistent snapshot from its read-only environment and serves
 port, with a checksum on every piece. The fetching side resumes after a lost connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,7 +1,5 @@
 """Tracks the blobs with no valid replica or too few fragments, and the objects that use them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Set
 from typing import TYPE_CHECKING, Final
 

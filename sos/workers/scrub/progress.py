@@ -1,7 +1,5 @@
 """Tracks the position and counters of scrub passes, and renders them for status output."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Quarantines the bad replicas that scrub finds, and tracks them until they are repaired."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence, Set
 from contextlib import aclosing, suppress

@@ -1,7 +1,5 @@
 """Reads and verifies the local replicas and then the catalog rows, for one scrub pass."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, nullcontext

@@ -1,7 +1,5 @@
 """The position of a scrub pass, and the file that preserves it across restarts."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import dataclass, field

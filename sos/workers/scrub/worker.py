@@ -10,8 +10,6 @@ speed (``sos scrub --now``). ``scan`` reads, ``repair`` handles the findings, an
 ``progress`` keeps the figures.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import suppress

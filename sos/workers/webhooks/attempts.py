@@ -1,7 +1,5 @@
 """The input and the result of one attempt to deliver an event. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 ATTEMPT_S_MAX: Final = 10.0  # From the DNS lookup to the response or the broker's confirmation.

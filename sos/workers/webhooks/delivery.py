@@ -1,7 +1,5 @@
 """Runs one ``Subscription`` for each bucket and webhook. Runs in the leader's gateway 0."""
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 This module imports aiohttp, so ``sender`` loads it only when it has an event to post.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Final

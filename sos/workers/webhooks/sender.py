@@ -1,7 +1,5 @@
 """Signs messages by the Standard Webhooks convention, and sends them to one webhook."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hmac

@@ -8,8 +8,6 @@ events of a deleted bucket precede those of the next bucket of that name.
 An arn:minio: rule makes one exception: an event that the receiver rejects is counted and skipped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Iterator

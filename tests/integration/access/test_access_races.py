@@ -4,8 +4,6 @@ The tests use one in-process endpoint. For each n, they revoke the permission an
 just before the request's n-th read barrier or proposal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

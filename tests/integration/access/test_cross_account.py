@@ -4,8 +4,6 @@ The tests use one in-process endpoint. The root account owns the bucket, and a g
 the requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

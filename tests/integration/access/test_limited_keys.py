@@ -1,7 +1,5 @@
 """Limited access keys, accounts and public buckets, created online and used on every node."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import threading

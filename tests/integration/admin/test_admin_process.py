@@ -1,7 +1,5 @@
 """The admin process of a real node, and the private sockets through which it reaches the others."""
 
-from __future__ import annotations
-
 import hashlib
 import http.client
 import json

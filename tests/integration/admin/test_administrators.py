@@ -1,7 +1,5 @@
 """Named administrators on the admin port, in the console and on the command line."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """`sos status`, `sos key` and `sos demo` against real nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

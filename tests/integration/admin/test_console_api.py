@@ -1,7 +1,5 @@
 """What a signed-in user can do through the console's HTTP API, on a real node."""
 
-from __future__ import annotations
-
 import gzip
 import http.client
 import io

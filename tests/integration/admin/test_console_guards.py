@@ -1,7 +1,5 @@
 """The console's guards: who may sign in, from where, and what ends a login."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import time

@@ -1,7 +1,5 @@
 """The console's predictions of denials, compared with what S3 then answers."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

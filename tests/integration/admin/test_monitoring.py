@@ -1,7 +1,5 @@
 """Monitoring: metrics that match the alert rules and the dashboard, status, and doctor."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

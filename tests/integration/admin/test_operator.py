@@ -1,7 +1,5 @@
 """Command-line failures print one line that says what to do, and leave nothing behind."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """`sos verify DIR` reports every kind of damage in a stopped node's directory, read-only."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import mmap

@@ -1,7 +1,5 @@
 """Catalog corruption that row checksums do not reveal, and corruption that no peer can repair."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Most tests share one cluster with two replicas, encryption, versioning and two disks in each node.
 """
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

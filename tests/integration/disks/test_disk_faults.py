@@ -1,7 +1,5 @@
 """Disks fail or stall in a running cluster. strace injects the faults into real processes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """A blob disk serves one data directory, also after that directory is copied, moved or lost."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 

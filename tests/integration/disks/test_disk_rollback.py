@@ -1,7 +1,5 @@
 """Disks are rolled back to an older state, as when a volume snapshot is restored."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Sequence

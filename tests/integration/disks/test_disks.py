@@ -1,7 +1,5 @@
 """Nodes with several disks: spreading, lost and returning disks, adding and draining."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

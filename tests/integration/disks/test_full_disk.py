@@ -1,7 +1,5 @@
 """Small real disks fill up: to the reserve by S3 writes, or completely by an unrelated file."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """TLS on the blob port: the fallback to the released handshake, and changes of the credentials."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

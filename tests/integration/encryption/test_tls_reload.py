@@ -1,7 +1,5 @@
 """A running node reloads the S3 port's certificate files when they change."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

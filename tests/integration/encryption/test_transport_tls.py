@@ -1,7 +1,5 @@
 """The node port with TLS: when it falls back, whom it refuses, and what it reports."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import AsyncExitStack, suppress

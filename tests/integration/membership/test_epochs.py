@@ -1,7 +1,5 @@
 """Which nodes continue after `sos recover`, and which nodes the recovery must not affect."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Formation over real sockets and real directories, in one process."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

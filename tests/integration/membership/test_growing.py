@@ -1,7 +1,5 @@
 """A single-node cluster grows, and needs addresses that other nodes can reach."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

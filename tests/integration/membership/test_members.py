@@ -1,7 +1,5 @@
 """Membership changes under load: a cluster grows from one node to five and shrinks to one."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A node with a damaged directory rejoins automatically as an empty member and keeps its blobs."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """After the permanent loss of a majority, `sos recover` continues with only the survivors."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A wiped or copied node counts towards no quorum until an operator or the leader admits it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The volume reader returns what real MinIO serves from the same drives."""
 
-from __future__ import annotations
-
 import base64
 import errno
 import hashlib

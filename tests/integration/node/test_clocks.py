@@ -1,7 +1,5 @@
 """Write order, elections and read barriers do not depend on a node's wall clock."""
 
-from __future__ import annotations
-
 import os
 import time
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`sos serve` as a real process: startup, shutdown, startup errors and process crashes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

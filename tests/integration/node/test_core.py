@@ -1,7 +1,5 @@
 """Real cores, driven through gateway links: quorum loss, pauses, forwarding and leader crashes."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable

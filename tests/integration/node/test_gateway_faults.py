@@ -1,7 +1,5 @@
 """Faults between the gateway of a real node, its core and the catalog that they share."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Nodes run on Python builds other than the one that runs the tests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from sos.base.limits import MIB

@@ -1,7 +1,5 @@
 """P1 on real processes: SIGKILL of the leader, any node or all loses no acknowledged write."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,7 +1,5 @@
 """The gateway's end of the link against a scripted core that drops, splits and delays frames."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Quorum reads on real nodes: when they bypass the cores, and when they must not."""
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ The shortcuts are a leader lease, a read from a stale view, a write with a singl
 garbage collection above the GC watermark.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

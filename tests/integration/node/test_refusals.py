@@ -1,7 +1,5 @@
 """A cluster that cannot serve a request refuses it promptly and accurately, and later recovers."""
 
-from __future__ import annotations
-
 import os
 import resource
 import select

@@ -1,7 +1,5 @@
 """SIGTERM and Ctrl-C while requests are in progress."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

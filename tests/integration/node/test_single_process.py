@@ -1,7 +1,5 @@
 """`sos serve --single-process`: what it opens, what it refuses, and how it recovers."""
 
-from __future__ import annotations
-
 import os
 import resource
 import signal

@@ -1,7 +1,5 @@
 """Node connections over real sockets: one per peer, ordered, quickly restored and bounded."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

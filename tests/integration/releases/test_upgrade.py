@@ -4,8 +4,6 @@
 skipped if git or the commit is unavailable, as in a shallow clone.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """Blob replication and reads between nodes, over real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

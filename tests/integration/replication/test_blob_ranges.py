@@ -1,7 +1,5 @@
 """Short reads of blobs: from the page cache, from the disk and from peers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

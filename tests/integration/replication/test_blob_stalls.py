@@ -1,7 +1,5 @@
 """A stalled disk or a cancelled call must not harm other members and requests."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -3,8 +3,6 @@
 The node first receives the log or a catalog snapshot, and then pulls every missing replica.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Corruption on disk never reaches a client. It is detected, quarantined and repaired."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path

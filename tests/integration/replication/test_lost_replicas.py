@@ -1,7 +1,5 @@
 """A quarantined replica is restored, even after a failure before the catalog records its loss."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """`sos scrub --now` finds corruption in data that no client reads, and the cluster repairs it."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """S3 on three real nodes: each serves all acknowledged writes, even after losing data or a peer."""
 
-from __future__ import annotations
-
 import hashlib
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """HTTP behaviour of the S3 port: framing, 100-continue, timeouts and closing."""
 
-from __future__ import annotations
-
 import gc
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """S3 responses when the cluster is unavailable, an outcome is unknown, or data is corrupt."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from dataclasses import replace

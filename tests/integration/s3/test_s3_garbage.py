@@ -1,7 +1,5 @@
 """Fuzzed input on the S3 port: the server responds or closes, logs no error, and keeps serving."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Settings that change S3 responses: virtual hosts, regions, the superset, ACLs and TLS."""
 
-from __future__ import annotations
-
 import ssl
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Removal of a member that holds the only replica of a blob and is unreachable."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace

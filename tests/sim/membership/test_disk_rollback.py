@@ -3,8 +3,6 @@
 In these tests the "accuser" is the peer that reports the rollback.
 """
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from dataclasses import replace

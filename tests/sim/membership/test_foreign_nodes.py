@@ -1,7 +1,5 @@
 """A cluster meets a clone of a member, a node of another cluster, or an older release."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """Fixed schedules in which a simulated node loses its disk at the worst moment."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import aclosing
 from typing import Any

@@ -1,7 +1,5 @@
 """`sos member add` and `replace` time out if, and only if, an operator has to intervene."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncGenerator

@@ -1,7 +1,5 @@
 """Members are replaced, added, removed and moved while nodes die and disks fail or fill up."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

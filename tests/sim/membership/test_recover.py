@@ -3,8 +3,6 @@
 See docs/internals/raft.md.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -3,8 +3,6 @@
 No term ever has two leaders. ``tests/sim/test_seeds.py`` has further seeds.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.raft_sim.cluster import Bed

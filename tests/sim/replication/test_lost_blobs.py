@@ -1,7 +1,5 @@
 """When every replica of a blob is lost, no write that depends on the blob is acknowledged."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """Resync on simulated nodes: crashes in the middle, progress reports and request sizes."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

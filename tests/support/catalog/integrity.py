@@ -1,7 +1,5 @@
 """Changes a catalog's rows directly, and audits the result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

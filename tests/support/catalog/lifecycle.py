@@ -1,7 +1,5 @@
 """A catalog with its lifecycle scan on a manual clock, and a builder of lifecycle rules."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

@@ -3,8 +3,6 @@
 The run moves into its own network, mount and PID namespaces if the machine allows that.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -5,8 +5,6 @@ node. The probe sends its next write after half a second, so that it sees the en
 once. It also keeps one overdue write open for each node, so that slow writes are not an outage.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 A fault claims its target nodes first, so that concurrent faults do not act on the same node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests deploy/compose.yaml under Docker, for ``scripts/containers.py`` and tests/deployed."""
 
-from __future__ import annotations
-
 import random
 import secrets
 import subprocess

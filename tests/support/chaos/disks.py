@@ -1,7 +1,5 @@
 """Disk faults for running nodes: slow, full, failing, read-only and corrupt disks."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -5,8 +5,6 @@ checks again. Every fault counts its hits. A run fails if a kind of fault never 
 nothing was checked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import time

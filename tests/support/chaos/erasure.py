@@ -1,7 +1,5 @@
 """The load and the faults of a chaos run with erasure coding."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -3,8 +3,6 @@
 Each check yields one line per finding. The line begins with the name of the promise.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

@@ -2,8 +2,6 @@
 intact afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shutil

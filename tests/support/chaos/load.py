@@ -7,8 +7,6 @@ Every attempt is one operation, with one of three outcomes:
 - ``unknown``: the operation may take effect at any later time, or never.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """Clients that send multi-key requests: batch deletes, and paginated listings across nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """The table of chaos faults, with the scenarios that each covers and its requirements."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass

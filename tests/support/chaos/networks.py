@@ -1,7 +1,5 @@
 """Faults of the network between nodes. Clients can reach every node throughout."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -5,8 +5,6 @@ At most one member at a time is without its data, which is what SOS promises to 
 docs/operating/membership.md instructs operators to do.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import time

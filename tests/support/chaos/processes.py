@@ -1,7 +1,5 @@
 """Faults of processes, clocks and machines: kills, pauses, starvation, wipes and power loss."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import resource

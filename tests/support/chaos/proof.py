@@ -4,8 +4,6 @@ It adds multipart uploads, large objects, an independent load and checker, bank 
 a consumer of the change feed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The check compares successive states of the catalog. A dropped row outlives the 
 samples, unless faults keep every node claimed, so nearly every drop is seen.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

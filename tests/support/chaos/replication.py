@@ -1,7 +1,5 @@
 """Faults that move data: changes of R, removals, long outages and compactions."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

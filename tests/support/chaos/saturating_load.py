@@ -1,7 +1,5 @@
 """Clients that send more work than slow servers can do, and wait for it as an SDK does."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -15,8 +15,6 @@ keys, are left to manual runs. ``tests/unit/harness/test_scenarios.py`` fails if
 test or if a listed test does not exist.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # Covered only by simulation or by simulated crash states. Real nodes would show nothing more.

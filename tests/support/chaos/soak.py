@@ -1,7 +1,5 @@
 """Soak test: under a long fault-free load, memory, descriptors, threads and disk must not grow."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import statistics

@@ -1,7 +1,5 @@
 """Checks the history of a run against the guarantees in ``docs/reference/limits.md``."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Measures the CPU time of this process and all that it has started."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The recorded CPU times of the tests. They balance the work, and never decide whether it runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -3,8 +3,6 @@
 A name is a folder, a file or FILE::PATTERN below ``tests/``. White space separates names.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -1,7 +1,5 @@
 """Decides which tests each check runs, and divides them into shares, shards and batches."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import zlib

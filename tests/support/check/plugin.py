@@ -1,7 +1,5 @@
 """The pytest plugin that runs one batch of ``scripts/check.py`` and records its results."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Generator

@@ -3,8 +3,6 @@
 The others start clusters, inject faults or use Linux's programs, or have not been tried elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """The results of test cases, as files with one line of JSON for each case."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field

@@ -1,7 +1,5 @@
 """Keeps the results of ``check.py --all``, so that the run can be resumed."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import random

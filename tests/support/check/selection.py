@@ -1,7 +1,5 @@
 """Describes sets of test cases without collecting them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The history types that the checkers use, from ``sos.tools.checkers.prove.history``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """Runs all checks on a history, the same way for simulated and real nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from sos.tools.checkers.prove.total_order import finds_order

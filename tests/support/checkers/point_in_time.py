@@ -5,8 +5,6 @@ Each key has one writer, so its changes form a sequence. A response to a PUT car
 them, and a change with an unknown outcome has no upper bound.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final

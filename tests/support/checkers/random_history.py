@@ -6,8 +6,6 @@ histories with an injected anomaly:
     .venv-scripts/bin/python -m tests.support.checkers.random_history 250000
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import time

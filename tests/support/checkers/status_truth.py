@@ -12,8 +12,6 @@ The status of each node must meet these conditions:
 A status may lag behind the files for 8 s in the simulation, and for 20 s in a chaos run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Set
 from dataclasses import dataclass
 from itertools import combinations

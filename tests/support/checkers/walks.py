@@ -6,8 +6,6 @@ per-key checker can verify. That detects both a missing key that existed through
 that never existed. A separate check of the key order rules out duplicates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise

@@ -5,8 +5,6 @@ any number of keys. It verifies that the positions explain every response, never
 time, and are unique among writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from tests.support.checkers.history import WRITES, Kind, Op, verdict

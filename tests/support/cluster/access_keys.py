@@ -1,7 +1,5 @@
 """Creates access keys and rotates the root key with `sos key`."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sends signed requests to a node's admin port, without the command line."""
 
-from __future__ import annotations
-
 from sos.admin.client import request_json, send_request
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.routes import ROUTES

@@ -1,7 +1,5 @@
 """A node with two earlier backups, for tests that interrupt or misuse the backup commands."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager

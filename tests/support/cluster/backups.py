@@ -1,7 +1,5 @@
 """Runs `sos backup`, `sos restore` and `sos import` as processes, and serves what they restore."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

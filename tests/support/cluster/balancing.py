@@ -1,7 +1,5 @@
 """Reads from a node's catalog where the replicas are, while the replica count is a number."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from sos.catalog.placement import Placement

@@ -1,7 +1,5 @@
 """The blob components of several nodes in one process, connected over loopback sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import socket

@@ -3,8 +3,6 @@
 The test owns the listening sockets and acts as the gateway.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Helpers for tests of nodes with blob disks."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -5,8 +5,6 @@ runs the real entry point with its own arguments, environment and output, and ex
 interpreter.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import json

@@ -5,8 +5,6 @@ maps every host name to the nodes, for clients that use virtual-hosted style. A 
 through a proxy has an absolute URL in its request line, which SOS accepts unchanged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

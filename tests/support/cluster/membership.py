@@ -1,7 +1,5 @@
 """Membership changes on real nodes: `sos member` commands, new nodes and background load."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os

@@ -1,7 +1,5 @@
 """Helpers that run several node transports over real sockets in one process."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

@@ -6,8 +6,6 @@ changing membership. Its nodes have no proxies: network faults come from ``tests
 Every wait polls a condition until a deadline. A failed wait shows the tail of each node's log.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -4,8 +4,6 @@ All calls block, and each request uses a new connection. Catalogs are read throu
 ``CatalogReader``, as a gateway reads them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """A write load that records its history for ``checkers.point_in_time``, and a reader of state."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import math

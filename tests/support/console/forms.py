@@ -1,7 +1,5 @@
 """Finds the console's cards, and fills in its forms and dialogs."""
 
-from __future__ import annotations
-
 from playwright.sync_api import expect
 
 from tests.support.browser import visit

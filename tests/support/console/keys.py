@@ -1,7 +1,5 @@
 """Creates access keys for browser tests, signs in with a key, and checks what a key may write."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import boto3

@@ -1,7 +1,5 @@
 """Steps that the tests of the object browser share."""
 
-from __future__ import annotations
-
 import re
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote

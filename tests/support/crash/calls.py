@@ -5,8 +5,6 @@ fraction of a second. LMDB's calls on its own files are not covered here; see
 ``test_catalog_calls.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import aclosing
 from dataclasses import dataclass, replace

@@ -13,8 +13,6 @@ Synced data always survives, and any part of the unsynced data may. The kinds of
 - random: a random subset survives.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

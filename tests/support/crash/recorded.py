@@ -5,8 +5,6 @@ time and no threads, so its calls are in the order of events. Each promise that 
 another node is printed to standard output, which places it among the recorded calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

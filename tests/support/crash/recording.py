@@ -4,8 +4,6 @@ An unknown call on a tracked file aborts the recording, because a write that is 
 invalidate every state built from it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -5,8 +5,6 @@ as a subprocess so that a directory that causes a fatal signal can be identified
 are those of ``sos.node.core_main`` and ``sos.node.gateway``, without sockets.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from dataclasses import asdict, dataclass, field

@@ -4,8 +4,6 @@ The recorded program is ``python -m tests.support.crash.repeated_crash DIR``. It
 each ``DIR/N`` and checks the promises in ``DIR/N.json``.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import tempfile

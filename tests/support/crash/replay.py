@@ -1,7 +1,5 @@
 """Builds the crash states of a recording on an in-memory file system and recovers each one."""
 
-from __future__ import annotations
-
 import random
 import re
 import shutil

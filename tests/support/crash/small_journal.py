@@ -1,7 +1,5 @@
 """A journal with small segments on a simulated disk, so that a few entries fill a segment."""
 
-from __future__ import annotations
-
 from sos.base.errors import JournalDamaged
 from sos.raft.log.journal import FileJournal, open_journal
 from tests.support.faults.simdisk import SimDisk

@@ -1,7 +1,5 @@
 """Writes a crash state to real files and starts a node on them in a worker process."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

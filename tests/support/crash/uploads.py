@@ -1,7 +1,5 @@
 """A multipart upload that completes with the first of two parts, so the second is discarded."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

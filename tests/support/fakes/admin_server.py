@@ -1,7 +1,5 @@
 """The real admin server in front of a fake core."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -1,7 +1,5 @@
 """Fakes of Raft and of a proposal's sender, for tests of the core's components."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from sos.catalog.schema.model import NodeId

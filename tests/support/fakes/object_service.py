@@ -1,7 +1,5 @@
 """Fakes of the link, the blob writer and the request body that the object service uses."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The real server of catalog snapshots, with a fake catalog and fake requests."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Failing replacements for system calls, for use with ``monkeypatch.setattr(os, ...)``."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

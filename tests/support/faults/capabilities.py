@@ -10,8 +10,6 @@ probe's error message. Two variables change this:
 the rows that it used.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Temporary control groups below this process's own, with cgroup v1 or v2."""
 
-from __future__ import annotations
-
 import os
 import signal
 import tempfile

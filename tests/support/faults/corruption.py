@@ -1,7 +1,5 @@
 """Corrupts a file in place, so that a process that has it open or mapped sees the change."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

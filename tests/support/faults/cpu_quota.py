@@ -1,7 +1,5 @@
 """Limits a set of processes to a share of one core, as `docker run --cpus` does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

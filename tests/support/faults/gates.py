@@ -3,8 +3,6 @@
 Each failpoint is armed at start-up behind a gate, a file that the test creates to activate it.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterable
 from pathlib import Path

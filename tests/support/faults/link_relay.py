@@ -1,7 +1,5 @@
 """A relay between a real node's gateway and core that disconnects at a chosen kind of frame."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

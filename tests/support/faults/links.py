@@ -5,8 +5,6 @@ may overlap. Each is an independent object that counts its hits and may be heale
 implementations pass ``tests/chaos/test_links.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol

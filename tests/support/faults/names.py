@@ -1,7 +1,5 @@
 """A DNS resolver stub that responds only when the test allows it."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from typing import Any, Final

@@ -5,8 +5,6 @@ can enter a namespace with ``entered``; the sockets, threads and processes that 
 belong to the namespace. This needs root, and iproute2 for the commands given to ``run``.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import subprocess

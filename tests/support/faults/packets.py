@@ -5,8 +5,6 @@ kernel reports the id of each queued packet, and releases the packet when it rec
 that id.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 import select

@@ -1,7 +1,5 @@
 """Locates structures in an LMDB file, for tests that corrupt them."""
 
-from __future__ import annotations
-
 import mmap
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fault schedules as plain values, so that a failure can be replayed, in any test layer."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Iterable, Sequence

@@ -6,8 +6,6 @@ crash test without its crash tests nothing. ``tests/unit/base/test_failpoints.py
 failpoint is missing from the table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -3,8 +3,6 @@
 This is weaker than ``wires``, which can also drop, retransmit and reorder packets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from sos.tools.checkers.prove.links import LinkProxy, Links

@@ -1,7 +1,5 @@
 """Reads a catalog from a separate process, because LMDB identifies readers by process id."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

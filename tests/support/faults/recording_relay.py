@@ -1,7 +1,5 @@
 """A TCP relay that keeps every byte that passes through it, as an eavesdropper would."""
 
-from __future__ import annotations
-
 import socket
 import socketserver
 import threading

@@ -11,8 +11,6 @@ directory changes in order. It only does what a real disk may do:
 Corruption (``flip_bit``) and copied directories are separate faults.
 """
 
-from __future__ import annotations
-
 import copy
 import errno
 import os

@@ -3,8 +3,6 @@
 Attaching needs root or ptrace permission, so tests that use this are marked ``needs("strace")``.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Prevents this process from starting threads, as if it had reached its cgroup limit."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A small real file system, for tests that fill it (needs root)."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ honours syncs unless ``syncs_ignored`` is set. That option adds an overlay that 
 and durability checks must then fail.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -4,8 +4,6 @@ Every node has a network namespace with one address. The bridge is in another na
 test joins with ``entered``, so clients reach every node during any partition.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

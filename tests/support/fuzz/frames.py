@@ -4,8 +4,6 @@ The sender has authenticated with the cluster key, but it may have faulty memory
 release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Fuzz targets for MinIO's ``xl.meta``. The corpus holds files that real MinIO wrote."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

@@ -5,8 +5,6 @@ depend on how the input is split. A target may raise only ``S3Error`` or ``WireE
 exception would cause a 500 or a dropped connection. The reader of MinIO's files raises ``Fault``.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Callable
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """A model of a bucket with snapshots, which stores every state as a whole dictionary."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

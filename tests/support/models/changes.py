@@ -11,8 +11,6 @@ Steps that only remove possibilities are omitted: no acknowledgement is lost, no
 more than a majority votes, and the blob is replicated only when a list requires it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, partial

@@ -9,8 +9,6 @@ index counts only drops, because the rules compare it with nothing else. See
 docs/internals/blob-lifecycle.md, "Dropping a replica".
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

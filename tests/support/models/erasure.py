@@ -6,8 +6,6 @@ A worker writes its files in one step, and its command is then in flight for any
 clears its row in one step. The index counts only the commands that write dropped rows.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

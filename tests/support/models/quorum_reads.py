@@ -17,8 +17,6 @@ A core raises its published index as late as the rule allows, and lowers it as e
 A gateway answers at any time, also while its core is dead or its node is no member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum

@@ -6,8 +6,6 @@ one. Membership decisions are not modelled here: ``wipes`` and ``changes`` call 
 them.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ The model calls the product's own rules: ``promotion.next_step`` decides what a 
 voter.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache, partial

@@ -4,8 +4,6 @@
 applies or a test no longer exists; update the mutant so that it injects the same bug.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

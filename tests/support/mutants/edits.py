@@ -12,8 +12,6 @@ or an ``except`` clause. These forms are special:
     SOS.Name   in a replacement, imports Name from the module that defines it
 """
 
-from __future__ import annotations
-
 import ast
 import builtins
 import copy

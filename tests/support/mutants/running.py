@@ -4,8 +4,6 @@
 test starts also runs the mutated code.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -3,8 +3,6 @@
 This finds a stale barrier even if the key that the client reads has not changed.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ Blobs are on the machine's simulated disk. Markers and the record of disks are r
 power cut affects. A probe of such a file also waits for the simulated device.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import ExitStack, contextmanager

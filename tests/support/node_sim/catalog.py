@@ -6,8 +6,6 @@ transaction wrote. The crash tests check that LMDB honours this contract. With c
 crash returns the catalog to the last one.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Checks the safety promises that are visible inside the nodes, as each event happens."""
 
-from __future__ import annotations
-
 import zlib
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """A cluster of simulated nodes on one virtual clock, with the operations that tests use."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Callable, Collection, Coroutine

@@ -28,8 +28,6 @@ Any seed can compact catalogs. Except in an outage, a fault is skipped if it wou
 SOS promises to survive.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final

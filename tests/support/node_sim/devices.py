@@ -4,8 +4,6 @@ Only syncs and reads of blob files reach a device. The page cache serves everyth
 hides a failure for as long as a real machine can.
 """
 
-from __future__ import annotations
-
 import errno
 from math import inf
 from typing import Final

@@ -3,8 +3,6 @@
 The view stops working when the process dies, and every change is a possible crash point.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial

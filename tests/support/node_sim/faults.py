@@ -1,7 +1,5 @@
 """Faults for simulated nodes. Each is a value that can be printed, replayed or left out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

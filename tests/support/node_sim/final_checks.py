@@ -1,7 +1,5 @@
 """The checks at the end of a run, after all faults have ended and the cluster has settled."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

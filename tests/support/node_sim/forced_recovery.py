@@ -1,7 +1,5 @@
 """Runs `sos recover` on the survivors of simulated machines that are lost for good."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 from sos.cluster.recovery import force_recover

@@ -4,8 +4,6 @@ The operator destroys the old key as soon as any node reports it as removable. E
 starts later lacks that key, and so do all processes after the final power cut.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """The event loop of one simulated process: virtual time, serialized threads, abrupt death."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import deque

@@ -1,7 +1,5 @@
 """One simulated machine: its disk, its sockets, and the processes that `sos serve` would run."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -17,8 +17,6 @@ Throughout, ``StatusMonitor`` compares the status and the doctor of each node wi
 the outage, health must return, and `may-stop` must permit a stop that the data survives.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from contextlib import closing

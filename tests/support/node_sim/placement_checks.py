@@ -13,8 +13,6 @@ command changed a blob's holders.
   has any other file.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

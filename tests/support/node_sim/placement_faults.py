@@ -1,7 +1,5 @@
 """The operator's changes, and the faults that destroy data."""
 
-from __future__ import annotations
-
 import random
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The simulated core and gateways, built as in ``sos.node`` but without ports and signals."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """Runs operations on simulated gateways, and records them as a history for the checkers."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Removes a member and adds it again as a new node, by repeating `sos member` requests."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

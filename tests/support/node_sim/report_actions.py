@@ -11,8 +11,6 @@
 Each action is counted, so that a test can require it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -5,8 +5,6 @@ serves. It then heals all nodes, checks their status, cuts their power, and comp
 Some runs end with an outage, in which an operator acts on the reports.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import random

@@ -1,7 +1,5 @@
 """Reduces a failing seed to the faults that it needs, and writes those as a test."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """Events that random runs must produce. A fault that never fires tests nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

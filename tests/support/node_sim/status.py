@@ -1,7 +1,5 @@
 """The status JSON of a simulated node, and other questions to its core."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from sos.cluster.reporting.status import formed_status

@@ -18,8 +18,6 @@ nothing is due before the disk's next use, and each of these waits lasts 60 s: 3
 and 30 s because the disk's recent calls were slow.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

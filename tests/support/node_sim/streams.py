@@ -5,8 +5,6 @@ until one side times out and closes. Each side notices a broken connection at it
 in flight may still arrive, even after the first bytes of the next connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

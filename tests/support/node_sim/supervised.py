@@ -4,8 +4,6 @@
 come back after any disk fault.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from typing import Final

@@ -1,7 +1,5 @@
 """Runs the commands and nodes of SOS on another system, and reaches them from this one."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

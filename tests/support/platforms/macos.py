@@ -4,8 +4,6 @@ It shows that SOS takes its branches for macOS, and that its Python code needs n
 The kernel and the compiled libraries, such as LMDB, are still those of Linux.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

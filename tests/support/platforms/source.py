@@ -1,7 +1,5 @@
 """Finds what depends on the operating system, in SOS and in the standard library."""
 
-from __future__ import annotations
-
 import ast
 import importlib.util
 import sys

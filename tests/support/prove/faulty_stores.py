@@ -1,7 +1,5 @@
 """Stores with limitations or quirks. They are consistent, but hard to check completely."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

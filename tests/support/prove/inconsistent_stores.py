@@ -1,7 +1,5 @@
 """Proxies in front of a correct store. Each violates consistency in one way."""
 
-from __future__ import annotations
-
 import random
 import re
 import time

@@ -1,7 +1,5 @@
 """A minimal, correct in-memory S3 for tests of `sos prove`. It does not verify signatures."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

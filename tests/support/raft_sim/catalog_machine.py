@@ -5,8 +5,6 @@ transaction may be rolled back but is never torn. The model restores the two met
 the last commit. The crash tests check that LMDB keeps that contract.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Checks the promises at every step. Each violation names the id of the broken promise."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 from dataclasses import dataclass, field

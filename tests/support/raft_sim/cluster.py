@@ -1,7 +1,5 @@
 """A cluster of real Raft nodes on a simulated network, disk and clock, with test controls."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Checks one member against the invariants under "Disk threads" in docs/internals/raft.md."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from sos.raft import messages as m

@@ -3,8 +3,6 @@
 ``catalog_machine`` implements the same interface with the real catalog.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace

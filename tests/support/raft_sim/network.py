@@ -5,8 +5,6 @@ until it heals or the connection times out. Data in flight is then lost, or arri
 bytes of the next connection.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Turns the reports of simulated runs into the verdict and the figures of a test."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Runs one seed: random faults under load, a liveness check, and a final comparison of states."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable

@@ -5,8 +5,6 @@ runs the same schedule with and without it. The switches patch the code from out
 has no test flags.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Checks that a seed produces the same trace in every process."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -5,8 +5,6 @@ leader consults ``sos.cluster.membership.promotion``. SOS tolerates one lost dis
 next disk is wiped only after the previous node is a member again.
 """
 
-from __future__ import annotations
-
 from sos.catalog.schema.model import NodeId, Removal
 from sos.cluster.membership import promotion
 from sos.cluster.membership.promotion import LeaderView, ProposeList

@@ -5,8 +5,6 @@ before and after it. If the process dies before that moment, the call makes only
 Those are unsynced, and a power cut drops, reorders and tears them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Virtual time, seeded random streams, and the trace of a run."""
 
-from __future__ import annotations
-
 import hashlib
 import heapq
 from collections import Counter

@@ -1,7 +1,5 @@
 """A second account in an in-process endpoint, and a bucket with a client for each account."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Invalid requests and their responses, as docs/reference/s3-compatibility.md lists them."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 from collections.abc import Callable, Mapping, Sequence

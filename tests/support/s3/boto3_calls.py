@@ -1,7 +1,5 @@
 """Creates boto3 clients, and reads the objects, errors and responses that boto3 returns."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from typing import Any

@@ -1,7 +1,5 @@
 """Builds a bucket's policy, ownership, ACL and versioning, and sets them with boto3."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An aws-chunked encoder for testing the decoder, written only from the AWS documentation."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The S3 service that the compatibility suite tests, and its clients."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import ssl

@@ -5,8 +5,6 @@ one that applies each command at once. The endpoint has its own thread and event
 be plain blocking code.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

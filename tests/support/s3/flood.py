@@ -6,8 +6,6 @@ how many connections the server closed and their longest lifetime in seconds. ``
 the end of the standard input.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

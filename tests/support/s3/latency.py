@@ -4,8 +4,6 @@ A busy machine or a slow disk delays both nodes. Requests start on a schedule, b
 waits for each response would count a stall of any length as one slow request.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 fixture in ``tests/conftest.py`` skips its tests without it.
 """
 
-from __future__ import annotations
-
 import http.client
 import os
 import subprocess

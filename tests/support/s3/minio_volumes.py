@@ -1,7 +1,5 @@
 """Makes volumes with real MinIO releases, and records what MinIO serves from them."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """The steps of a multipart upload with boto3, and the data and checksums of its parts."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from typing import Any

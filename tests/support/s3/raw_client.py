@@ -5,8 +5,6 @@ bug in the server's signature code. It supports every payload mode, over HTTP an
 send what no SDK would: broken framing, truncated bodies and wrong signatures.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib

@@ -1,7 +1,5 @@
 """Builds form uploads and presigned requests for the raw client."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY

@@ -1,7 +1,5 @@
 """Builds requests for the tests of ``sos.s3``. botocore signs them, independently of SOS."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any

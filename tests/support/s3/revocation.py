@@ -1,7 +1,5 @@
 """Revokes public access to a bucket in the middle of a request to an in-process endpoint."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """One request for each operation label, and a sender for each form of authentication."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -1,7 +1,5 @@
 """Certificates that tests trust."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Sample catalog values: a formation record, every command and result, and log entries."""
 
-from __future__ import annotations
-
 import cProfile
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

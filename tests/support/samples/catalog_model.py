@@ -3,8 +3,6 @@
 The model recomputes every count, so it exposes a counter that drifts in the real catalog.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from sos.catalog.schema.commands import (

@@ -1,7 +1,5 @@
 """The status of a healthy cluster of three nodes, in which a test replaces fields."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """A sample of every catalog command and record, for tests that must cover all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A request for each S3 operation, and whether limited access keys may send it."""
 
-from __future__ import annotations
-
 from sos.s3.routing import operations as ops
 from tests.support.s3.routes import BUCKET, SNAPSHOT_ROUTES
 

@@ -1,7 +1,5 @@
 """Sample members, as a gateway sees them."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Members, candidates and a leader's view of them, for tests of the membership rules."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from sos.catalog.schema.model import Member, NodeId

@@ -1,7 +1,5 @@
 """A reference evaluator of bucket policies, which shares no code with SOS's evaluator."""
 
-from __future__ import annotations
-
 import ipaddress
 from typing import Any
 

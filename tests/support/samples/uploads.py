@@ -1,7 +1,5 @@
 """A catalog with one bucket, for tests of uploads, usage counters and quotas."""
 
-from __future__ import annotations
-
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 

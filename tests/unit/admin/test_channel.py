@@ -1,7 +1,5 @@
 """The channel between the admin process and the core."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import asynccontextmanager

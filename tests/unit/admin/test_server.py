@@ -1,7 +1,5 @@
 """The admin server and its client: signatures, commands, and responses of the wrong server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

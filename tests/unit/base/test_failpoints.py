@@ -1,7 +1,5 @@
 """Failpoints do nothing in production, and trigger exactly as specified in tests."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

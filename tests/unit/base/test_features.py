@@ -3,8 +3,6 @@
 The next release is simulated by a command of the next level that this release does not know.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import struct

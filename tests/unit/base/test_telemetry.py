@@ -1,7 +1,5 @@
 """Log lines and metrics."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

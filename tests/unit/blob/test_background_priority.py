@@ -1,7 +1,5 @@
 """Background jobs yield the CPU to client requests without starving."""
 
-from __future__ import annotations
-
 import os
 from concurrent.futures import ThreadPoolExecutor
 

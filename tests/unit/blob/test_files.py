@@ -1,7 +1,5 @@
 """Blob files on a real disk: writes are durable or absent, and reads are verified."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """The blob file format: any corruption is detected before a byte is used."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.base.checksum import crc64nvme

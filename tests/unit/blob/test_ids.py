@@ -1,7 +1,5 @@
 """Generation of blob ids."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from copy import copy

@@ -1,7 +1,5 @@
 """Frames and authentication proofs of the blob port."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.base.limits import MIB

@@ -1,7 +1,5 @@
 """Bodies on the blob port over a slow link: a slow peer is tolerated, a stalled one is not."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 

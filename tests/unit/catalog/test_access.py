@@ -1,7 +1,5 @@
 """Accounts, and the authorization checks that apply itself makes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The audit finds what checksums miss. Scans verify rows and map blobs to their objects."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

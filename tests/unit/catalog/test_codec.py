@@ -1,7 +1,5 @@
 """The catalog's encodings match the golden bytes, round-trip, and decode totally."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -60,7 +60,7 @@ def source(tmp_path_factory):
             (index,) = (index for index, line in enumerate(lines) if line.startswith(start))
             lines.insert(index + 1, f'    color: Annotated[str, Since({NEXT})] = ""')
         imports = ["from typing import Annotated", "from sos.shared.since import Since"]
-        index = lines.index("from __future__ import annotations") + 1
+        index = next(index for index, line in enumerate(lines) if line.startswith("from "))
         module.write_text("\n".join([*lines[:index], *imports, *lines[index:]]))
     return tree
 

@@ -1,7 +1,5 @@
 """Lifecycle expiration, with the examples from the S3 User Guide, Expiring objects."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Object lock in the state machine: retention, legal holds and bypasses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

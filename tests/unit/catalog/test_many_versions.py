@@ -1,7 +1,5 @@
 """Operations on many versions of one key must not stall apply or a gateway."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

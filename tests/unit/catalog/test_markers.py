@@ -1,7 +1,5 @@
 """Slices and short pages among delete markers do not change the overall result of a listing."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

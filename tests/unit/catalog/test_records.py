@@ -1,7 +1,5 @@
 """Database values match the golden bytes, and their checksums cover key and value."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The catalog's rules for conditions, copies, holders, blob ids and access keys."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The catalog store: transactions, deduplication, digests, snapshots and corruption."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """The rules and rows of multipart uploads, including that no rows are leaked."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A failing command prints one line, exits with a nonzero code and writes nothing."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests of the findings that `sos doctor` derives from the JSON of /status."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

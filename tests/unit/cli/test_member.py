@@ -1,7 +1,5 @@
 """The output and exit codes of `sos member`, against scripted responses."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """`sos rejoin` checks whether the other members are serving."""
 
-from __future__ import annotations
-
 import socket
 import threading
 

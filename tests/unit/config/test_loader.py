@@ -1,7 +1,5 @@
 """The sources and checks of the configuration, and the hiding of secrets."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The console's rules that depend on time, or on addresses that a test cannot connect from."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

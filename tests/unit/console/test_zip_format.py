@@ -1,7 +1,5 @@
 """The archives of the console's zip downloads, as other programs read them."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import subprocess

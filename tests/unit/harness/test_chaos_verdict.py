@@ -1,7 +1,5 @@
 """Tests of the verdict that a chaos run derives from its final reads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.support.chaos.load import Recorder

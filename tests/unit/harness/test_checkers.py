@@ -1,7 +1,5 @@
 """Tests the two history checkers with brute force, valid histories and injected anomalies."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 

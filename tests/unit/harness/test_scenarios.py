@@ -1,7 +1,5 @@
 """Every scenario in ``tests.support.chaos.scenarios`` is covered by a test that exists."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.chaos.cluster import CRASH_POINTS, FaultRecord

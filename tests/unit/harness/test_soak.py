@@ -1,7 +1,5 @@
 """The soak test reports growing resource usage and nothing else."""
 
-from __future__ import annotations
-
 from tests.support.chaos.final_checks import Usage
 from tests.support.chaos.soak import drifts
 

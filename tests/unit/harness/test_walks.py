@@ -1,7 +1,5 @@
 """Tests the listing checker on five keys, read in pages of two during concurrent writes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A child dies with its parent even before its imports have finished."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

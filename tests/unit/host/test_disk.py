@@ -1,7 +1,5 @@
 """The contract of ``Disk`` and ``File``, tested on the real and on the simulated disk."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """A forked child starts like a new program, and runs none of its parent's cleanup code."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Two gateways of one node share a directory, and their locks keep them from racing."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterator

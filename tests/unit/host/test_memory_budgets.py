@@ -1,7 +1,5 @@
 """A node's memory budgets, and the requests that it rejects before memory runs out."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import Executor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Memory that a burst has freed is returned to the kernel."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

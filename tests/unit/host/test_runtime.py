@@ -1,7 +1,5 @@
 """Tests the event loop, signals, children, limits and binding. All of it runs on every system."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The page in which a core publishes its log position."""
 
-from __future__ import annotations
-
 from sos.link.position import (
     PAGE_BYTES,
     Position,

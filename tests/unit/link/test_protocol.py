@@ -1,7 +1,5 @@
 """The link's frames, with arbitrary splits of the stream and with malformed input."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests loading a key on systems that have no files in memory."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

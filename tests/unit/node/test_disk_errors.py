@@ -1,7 +1,5 @@
 """Which exits with ``EXIT_DISK`` count as disk faults."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The certificate that ``--https`` generates, as a strict TLS client sees it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

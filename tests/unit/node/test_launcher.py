@@ -1,7 +1,5 @@
 """The checks of ports and the data directory before a node starts."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """The private channels, settings and error handling of a node in one process."""
 
-from __future__ import annotations
-
 import select
 
 import pytest

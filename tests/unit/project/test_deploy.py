@@ -1,7 +1,5 @@
 """The files in deploy/ use valid settings, and Prometheus accepts the alerts and queries."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

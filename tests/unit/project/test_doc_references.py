@@ -1,7 +1,5 @@
 """The pages and headings that code, alerts and `sos doctor` refer to exist."""
 
-from __future__ import annotations
-
 import re
 import runpy
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The files, tests and scripts that the documentation names exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """scripts/dump_log.py prints a journal without secrets and without modifying it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """When a lagging node commits the entries that it has applied."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import Future
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The stored boot numbers of peers."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

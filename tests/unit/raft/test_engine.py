@@ -1,7 +1,5 @@
 """The version check of PySyncObj, and the parts of it that must be unreachable."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

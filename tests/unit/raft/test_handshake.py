@@ -1,7 +1,5 @@
 """The node handshake, the identity rules and the frames, without I/O."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from dataclasses import replace

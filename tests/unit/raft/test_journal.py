@@ -1,7 +1,5 @@
 """The journal: PySyncObj's interface, durability, and the detection of corruption."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Pins the bytes of the journal and the vote file, which later releases must still read."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Raft frames: every kind of message round-trips, and everything else is refused."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

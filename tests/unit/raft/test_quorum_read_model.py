@@ -5,8 +5,6 @@ To search every instance, also with one more entry and term, give the time for e
     python -m tests.unit.raft.test_quorum_read_model [SECONDS]
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from itertools import product

@@ -1,7 +1,5 @@
 """Raft's decision rules: append checks, member lists, read index, pre-vote and snapshots."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

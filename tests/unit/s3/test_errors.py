@@ -1,7 +1,5 @@
 """Tests the S3 error classes and the mapping of internal errors to them."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.base.errors import (

@@ -1,7 +1,5 @@
 """Tests that every ``Date`` header which parses also has a SigV4 form, on every system."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.shared.dates import format_amz_date, parse_request_date

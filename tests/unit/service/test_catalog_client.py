@@ -1,7 +1,5 @@
 """Tests of catalog reads: shared views, read repair, and the bucket service on a real store."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Cached rows are never older than the view that answers the request."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, BucketRecord

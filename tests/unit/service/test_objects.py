@@ -1,7 +1,5 @@
 """The order of effects in a write: when a blob is dropped, kept or written again."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

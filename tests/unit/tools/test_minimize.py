@@ -1,7 +1,5 @@
 """A violation is shown by its shortest history, and attributed to the wrong response."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from dataclasses import replace

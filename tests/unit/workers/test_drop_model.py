@@ -3,8 +3,6 @@
 To search the instances that take too long for CI: python -m tests.unit.workers.test_drop_model
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 

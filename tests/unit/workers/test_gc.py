@@ -1,7 +1,5 @@
 """Garbage collection unlinks deleted blobs and orphans below the watermark, and nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import sys

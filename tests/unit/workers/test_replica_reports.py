@@ -1,7 +1,5 @@
 """Late and lost replicas reach the catalog through the member that they belong to."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager

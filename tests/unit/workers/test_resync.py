@@ -1,7 +1,5 @@
 """Resync on a real catalog: comparison, pulls and reports, with and without a replica count."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Scrub over real blob files: detection, quarantine, reporting and repair."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

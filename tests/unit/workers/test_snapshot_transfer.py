@@ -1,7 +1,5 @@
 """Catalog snapshot transfer: one snapshot per member, resumable, and cleaned up afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

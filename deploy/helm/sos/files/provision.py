@@ -4,8 +4,6 @@ Whatever the values do not mention is left as it is, except the users that this 
 rollback, the users and the replica count stay, so no old password returns and no replica is lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ A StatefulSet's own rolling update ignores disruption budgets, other StatefulSet
 replicas. This job keeps no state, so it can be restarted at any point.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 import time

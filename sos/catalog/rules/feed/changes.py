@@ -6,8 +6,6 @@ Events expire by a time that a majority's clocks have reached. A new leader time
 and a renewal that commits first wins. Neither a page nor the floor ends inside a transaction.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.feed.feed_state import (

@@ -5,8 +5,6 @@ wait, the name's row keeps that period's rules, and the feed keeps its events. C
 ascend across buckets, so one position per webhook covers the former periods and the current one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Final

@@ -10,8 +10,6 @@ that stay the same have no event. While the bucket has an ``arn:minio:`` rule, a
 copy of its version's headers, which only webhooks receive.
 """
 
-from __future__ import annotations
-
 from sos.catalog.rules.feed.feed_state import has_notifications
 from sos.catalog.rules.view import CatalogView, PutRow, Write
 from sos.catalog.schema.commands import Position

@@ -4,8 +4,6 @@ Every rule that changes a setting in ``RECORDING_BITS`` uses this module, so tha
 an interruption of the recording.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.view import CatalogView, PutBucket, PutRow, PutSetting, Write

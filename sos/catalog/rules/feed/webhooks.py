@@ -1,7 +1,5 @@
 """The rules for the registry of webhooks. Pure."""
 
-from __future__ import annotations
-
 from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Write

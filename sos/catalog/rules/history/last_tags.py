@@ -6,8 +6,6 @@ older before-image of the same object. If the bounded search does not reach one,
 the key has no before-images.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.catalog.rules.view import CatalogView

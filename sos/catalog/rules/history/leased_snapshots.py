@@ -1,7 +1,5 @@
 """Finds the snapshots that mirrors hold of their source bucket. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from sos.catalog.rules.task_state import pinned_snapshots

@@ -8,8 +8,6 @@ because apply cannot know them.
 A fork replaces nothing, so it shares lost objects like all others.
 """
 
-from __future__ import annotations
-
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.placement import placement_policy
 from sos.catalog.rules.view import CatalogView

@@ -1,7 +1,5 @@
 """The rules that take and delete the snapshots of mirrors on their source. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final
 

@@ -5,8 +5,6 @@ diff reads the rows between its two numbers, and compares the keys whose span in
 one. It thus finds each key once, in the order of the changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Final, NamedTuple

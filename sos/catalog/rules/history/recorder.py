@@ -17,8 +17,6 @@ at or after it, or the current state if there is none. An idle bucket writes no 
   rollback began. A snapshot from that mark reports this time.
 """
 
-from __future__ import annotations
-
 from sos.base.features import LEVEL_PROTECTION
 from sos.catalog.rules.history.last_tags import place_for_tags
 from sos.catalog.rules.view import AddImage, CatalogView, PutRow, Write

@@ -10,8 +10,6 @@ time is more than one interval away, the snapshot is due at once. The snapshots 
 correction add do not count toward the number to keep, so they displace no older snapshot.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final

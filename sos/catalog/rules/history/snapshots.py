@@ -1,7 +1,5 @@
 """The rules that create and delete snapshots, and set a bucket's history window. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.catalog.rules.bucket import authorized_bucket

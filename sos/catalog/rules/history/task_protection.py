@@ -3,8 +3,6 @@
 It also counts the objects whose protection ends up different from that in the snapshot.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace

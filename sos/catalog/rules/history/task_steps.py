@@ -9,8 +9,6 @@ is enabled or suspended, a rollback only adds numbered versions and delete marke
 lock can block it. From feature level 21 on, it never replaces a readable object with a lost one.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import islice, takewhile
 from typing import Final

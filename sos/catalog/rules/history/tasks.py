@@ -16,8 +16,6 @@ unfinished fork. The last step renames the row. A fork of the current state hold
 ``fork-...`` until then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import islice

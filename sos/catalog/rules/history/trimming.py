@@ -8,8 +8,6 @@ DeleteBucket is refused while a bucket has a window, or a snapshot that no mirro
 does not wait for trimming: the table ``histories`` still leads to the rows of a deleted bucket.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import islice, takewhile
 

@@ -1,7 +1,5 @@
 """The rules for a bucket's website, and the snapshot that the website is pinned to. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.base.features import LEVEL_TEAMS

@@ -9,8 +9,6 @@ A mark is written with the date of a change. Two things can be wrong with the ma
   bucket's changes are unknown.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import islice
 

@@ -5,8 +5,6 @@ mirror ends. New tags or a new lock change the version in place, unless that wou
 retention or a lock from before the adoption.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TEAMS

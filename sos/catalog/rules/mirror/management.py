@@ -8,8 +8,6 @@ changed since, and the command plans again. Without a handover, a promotion stor
 documents unmapped, as in level 14.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME

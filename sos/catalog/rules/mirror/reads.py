@@ -1,7 +1,5 @@
 """Reads the state of mirrors, and the bodies that they hold. Pure."""
 
-from __future__ import annotations
-
 from sos.catalog.rules.history.reads import bucket_rows
 from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema.mirroring.mirror_tables import HELD_BODIES, MIRRORS

@@ -7,8 +7,6 @@ of a switch, so every snapshot and every time in the window is a state of the so
 are when the target showed the state.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sos.base.features import LEVEL_TRUSTED_TIME

@@ -1,7 +1,5 @@
 """Decides which settings a mirror's bucket has, while it is a mirror and afterwards. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from dataclasses import replace

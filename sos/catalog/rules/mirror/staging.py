@@ -1,7 +1,5 @@
 """The rules that fill a round's staging bucket, and delete it after the round. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import islice
 

@@ -4,8 +4,6 @@ Backup, cluster restore and rollback keep every setting. The lists at the end ma
 import, fork and mirror follow a declaration, and the comparison reports what they omit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum

@@ -5,8 +5,6 @@ An age in days is added to the start time and rounded up to the next midnight, s
 early (S3 User Guide, Lifecycle configuration elements).
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The position of a bucket's lifecycle scan, from which the next leader continues. Pure."""
 
-from __future__ import annotations
-
 from sos.base.values import value
 
 

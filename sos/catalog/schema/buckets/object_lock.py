@@ -3,8 +3,6 @@
 Apply evaluates them with the clock reading in the command.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final, NamedTuple
 

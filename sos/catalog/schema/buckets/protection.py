@@ -1,7 +1,5 @@
 """The description of a bucket's protection, which every command that moves a bucket uses. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import fields, replace
 from typing import Final

@@ -3,8 +3,6 @@
 Each index is built from one value per rule, in the order of the rules.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Hashable, Sequence

@@ -1,7 +1,5 @@
 """The stored website configuration of a bucket, and the commands that change it. Pure."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final, NamedTuple
 

@@ -18,8 +18,6 @@ These fields mean the same in every command:
 - ``version`` selects an object version. None selects the current one.
 """
 
-from __future__ import annotations
-
 from sos.base.values import value
 from sos.catalog.schema.buckets.website import DeployWebsite, SetWebsite
 from sos.catalog.schema.commands.access_keys import (

@@ -1,7 +1,5 @@
 """The commands that create and change access keys and accounts. Pure."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from sos.base.crypto.key_wrapping import WrappedKey

@@ -1,7 +1,5 @@
 """The commands that create, delete and configure buckets. Pure."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME

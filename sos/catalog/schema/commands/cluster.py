@@ -1,7 +1,5 @@
 """The commands that report replicas, and that change settings of the whole cluster. Pure."""
 
-from __future__ import annotations
-
 from sos.base.features import LEVEL_PAGED_INLINE
 from sos.base.values import value
 from sos.catalog.schema.model import BlobId, NodeId

@@ -3,8 +3,6 @@
 Pure. Only the root-only bulk routes propose these commands, so they have no access key.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from sos.base.values import value

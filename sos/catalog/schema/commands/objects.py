@@ -1,7 +1,5 @@
 """The commands that write, copy, delete and change objects. Pure."""
 
-from __future__ import annotations
-
 from typing import Annotated, NamedTuple
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME

@@ -1,7 +1,5 @@
 """The commands of multipart uploads. Pure."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from sos.base.values import value

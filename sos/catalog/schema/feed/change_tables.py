@@ -1,7 +1,5 @@
 """The tables of the change feed. Pure."""
 
-from __future__ import annotations
-
 import struct
 from typing import Final
 

@@ -3,8 +3,6 @@
 See docs/internals/catalog.md.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 

@@ -8,8 +8,6 @@ The scope is the cluster id, the recovery epoch and the bucket id. The time reve
 returned to an older copy of its directory and reuses positions.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import struct

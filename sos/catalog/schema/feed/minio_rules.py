@@ -1,7 +1,5 @@
 """How MinIO names and selects events, for listeners and for rules with an arn:minio: ARN. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -3,8 +3,6 @@
 Source of the names: S3 User Guide, "Event notification types and destinations".
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from enum import StrEnum
 from functools import lru_cache

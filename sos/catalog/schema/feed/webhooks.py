@@ -1,7 +1,5 @@
 """The registered webhooks, and how far each has received the events of each bucket. Pure."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import field

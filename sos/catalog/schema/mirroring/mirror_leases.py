@@ -1,7 +1,5 @@
 """The leases under which mirrors hold snapshots of their source bucket. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.base.values import value

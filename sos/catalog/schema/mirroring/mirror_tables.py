@@ -1,7 +1,5 @@
 """The tables of the cluster that holds a mirror. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.base.limits import KIB

@@ -1,7 +1,5 @@
 """The records and commands of the cluster that holds a mirror (docs/internals/catalog.md). Pure."""
 
-from __future__ import annotations
-
 from dataclasses import field, replace
 from typing import Annotated, Final
 

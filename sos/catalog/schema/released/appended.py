@@ -3,8 +3,6 @@
 The encoder writes the shortest version that holds every field which differs from its default.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # For the name of each class, the first field of version 2 and, if there is one, of version 3.

@@ -3,8 +3,6 @@
 ``versions`` and ``layout`` describe the notation. ``wrappers`` adds the remaining forms.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The versions of ``ChangeIdentities``, and the form of the access keys in it. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.features import LEVEL_ENCODED_BODIES, LEVEL_TEAMS

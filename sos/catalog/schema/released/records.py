@@ -3,8 +3,6 @@
 Only ``records`` and ``upload_records`` may use these codecs, because they omit later fields.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from typing import Any, Final

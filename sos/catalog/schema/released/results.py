@@ -1,7 +1,5 @@
 """The base forms of the results that are encoded by hand. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Pure. These encoders omit later fields, which ``later_fields`` adds to the enclosing value.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ as possible. The decoder accepts an array that ends at any version marker of the
 its version number, because released nodes do.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ Each wrapper except ``Idempotent`` carries one field of several commands, and ex
 bytes: the decoded command has that field like any other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final, get_args

@@ -1,7 +1,5 @@
 """The tables of dropped replicas. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

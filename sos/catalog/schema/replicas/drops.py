@@ -3,8 +3,6 @@
 See docs/internals/blob-lifecycle.md, "Dropping a replica".
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

@@ -3,8 +3,6 @@
 A command that changes the form of a blob returns ``Done(existed=False)`` if apply refuses it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

@@ -1,7 +1,5 @@
 """The tables that say which blobs can be erasure-coded. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

@@ -6,8 +6,6 @@ questions about replication need no scan of the blobs. ``sos.catalog.store.holde
 it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from functools import lru_cache

@@ -3,8 +3,6 @@
 ``sos.catalog.placement`` turns the policy into the nodes that store a blob.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final
 

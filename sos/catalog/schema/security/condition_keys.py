@@ -4,8 +4,6 @@ Sources: IAM User Guide, global condition context keys, and IAM and AWS STS cond
 AWS's "Actions, resources, and condition keys for Amazon S3".
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ Records, listings and quotas count plaintext bytes. Inline bodies and blobs hold
 is longer by one tag for each block. ``sos.service.encryption.blocks`` has the cipher.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.limits import KIB

@@ -1,7 +1,5 @@
 """The stored forms of a bucket's encryption configuration and of the cluster-wide default. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple, Self
 
 from sos.base.features import LEVEL_TRUSTED_TIME

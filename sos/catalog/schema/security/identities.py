@@ -5,8 +5,6 @@ deleted record grants nothing. Policies are stored as text. Secrets are wrapped 
 or have the key id "" in a cluster without one. See docs/internals/catalog.md, "Identities".
 """
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final, NamedTuple
 

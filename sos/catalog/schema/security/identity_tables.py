@@ -1,7 +1,5 @@
 """The tables of identities, and the index that is derived from their records. Pure."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any, Final, NamedTuple
 

@@ -4,8 +4,6 @@ An older node cannot parse such a policy. A wildcard that matches only these act
 because the level of a policy follows from the names in it. The names are in lower case.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # Every release accepts these in an identity or session policy, but not in a bucket policy.

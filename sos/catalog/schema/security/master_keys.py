@@ -3,8 +3,6 @@
 See docs/internals/catalog.md, "Master keys".
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The record of TLS between nodes. It holds nothing that is derived from a cluster key. Pure."""
 
-from __future__ import annotations
-
 from sos.base.values import value
 from sos.shared.since import StoredEnum
 

@@ -1,7 +1,5 @@
 """Reads and replaces the field of a record that belongs under the master key. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any, Final
 

@@ -14,8 +14,6 @@ A single counter for all identities would be simpler, but creating users would t
 user's writes retry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 A *task* is a rollback, a fork or a mirror's round. See docs/internals/catalog.md.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Annotated, Final
 

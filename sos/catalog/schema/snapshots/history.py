@@ -3,8 +3,6 @@
 The state of a bucket *at a number* includes every command up to that ``Position.number``.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The tables of bucket snapshots and history windows (docs/internals/catalog.md). Pure."""
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from typing import Final

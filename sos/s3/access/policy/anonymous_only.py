@@ -4,8 +4,6 @@ The limit is a condition, which every release evaluates and every copy of the po
 condition's second value matches no caller, and distinguishes it from a condition that a user wrote.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

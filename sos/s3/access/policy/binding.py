@@ -12,8 +12,6 @@ otherwise parsed without variables, users or roles. Keys that start with ``!`` a
 ``namesakes``, and need level 15.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import TYPE_CHECKING, Final

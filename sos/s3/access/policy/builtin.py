@@ -1,7 +1,5 @@
 """The managed policies that every account has. Pure."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

@@ -3,8 +3,6 @@
 A policy with an operator that is not in this module's tables is rejected.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Mapping

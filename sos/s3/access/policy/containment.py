@@ -4,8 +4,6 @@ The comparison takes one statement at a time, and conditions must be equal. It c
 that a set is narrower, but it never takes a wider set for a narrower one.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from itertools import product

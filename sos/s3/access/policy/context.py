@@ -4,8 +4,6 @@ Sources: IAM User Guide, global condition context keys; AWS's "Actions, resource
 keys for Amazon S3".
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.model import EncryptionMode

@@ -4,8 +4,6 @@ A mistyped Allow shows at the first request, but a mistyped Deny protects nothin
 unnoticed. A Deny for a service or feature that SOS lacks is not a mistake.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

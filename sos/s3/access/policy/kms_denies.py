@@ -4,8 +4,6 @@ Earlier releases stored such statements unchecked, so nothing here fails. Whatev
 evaluate counts as a match, and the Deny then holds.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

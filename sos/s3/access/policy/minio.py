@@ -3,8 +3,6 @@
 The differences from AWS are listed in docs/reference/minio-server.md, "Policies".
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

@@ -3,8 +3,6 @@
 Only new input is translated. A policy from the catalog, a backup or a mirror keeps its meaning.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ A Deny statement overrides every Allow, and a policy grants nothing unless a sta
 IAM User Guide, policy evaluation logic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum

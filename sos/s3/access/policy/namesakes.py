@@ -4,8 +4,6 @@ Such a policy has ``Notes``. Only statements with a reference in ``Notes.names``
 subclasses of this module, so the evaluation of other statements costs nothing more.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace

@@ -1,7 +1,5 @@
 """The notes that a stored policy keeps among the bindings of its principals. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final

@@ -9,8 +9,6 @@ grammar: its principals are accounts, and it has no variables and no ``sos:`` ac
 Sources: S3 API: PutBucketPolicy; IAM User Guide, policy grammar.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The wildcards and variables of policies (IAM User Guide, policy variables). Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds and replaces the accounts, users and roles that a valid statement refers to. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from copy import deepcopy

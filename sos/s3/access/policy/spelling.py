@@ -4,8 +4,6 @@ A policy may name services and actions that SOS lacks. An unknown name therefore
 only if one keystroke separates it from a name that SOS evaluates, or if it misnames S3.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.s3.access.actions import BUCKET, WITH_SOS_ACTIONS

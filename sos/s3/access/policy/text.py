@@ -5,8 +5,6 @@ compatibility mode. Checks that are stricter than those of an earlier release be
 in ``parse_bucket_policy``, which also reads the stored policies.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import Any, Final

@@ -3,8 +3,6 @@
 An issuer such as GitHub signs tokens for anyone, and for any audience.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Operations on the ACL of a bucket or an object, and GetBucketPolicyStatus. Pure."""
 
-from __future__ import annotations
-
 from sos.base.values import value
 from sos.s3.access.acl import GRANT_HEADERS, parse_acl
 from sos.s3.errors import InvalidRequest, MissingSecurityHeader

@@ -1,7 +1,5 @@
 """Operations that create, inspect and delete a bucket, and those on its versioning. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

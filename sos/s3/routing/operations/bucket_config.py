@@ -4,8 +4,6 @@ A *setting* is a document that SOS stores, such as the CORS rules. A *subresourc
 configuration that SOS lacks, such as logging. SOS reports it as AWS does when it is unset.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

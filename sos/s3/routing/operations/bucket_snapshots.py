@@ -1,7 +1,5 @@
 """Operations on the snapshots of a bucket. See docs/reference/admin-api.md. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import partial

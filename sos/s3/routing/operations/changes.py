@@ -4,8 +4,6 @@ Both are authorized as a listing of their prefix without a delimiter, which woul
 keys.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

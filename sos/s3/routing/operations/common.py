@@ -1,7 +1,5 @@
 """Base classes of the operations, and parsers that several features share. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, Self

@@ -1,7 +1,5 @@
 """Operations that list buckets, objects, versions and multipart uploads. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

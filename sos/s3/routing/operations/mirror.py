@@ -44,8 +44,6 @@ MessagePack arrays of ``sos/service/mirror/messages.py``.
   hint.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.limits import LIST_KEYS_MAX

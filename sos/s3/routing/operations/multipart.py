@@ -1,7 +1,5 @@
 """Operations on one multipart upload. ListMultipartUploads is in ``listing``. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Operations that read, write, copy and delete objects. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final, Self

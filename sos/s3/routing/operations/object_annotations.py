@@ -1,7 +1,5 @@
 """ListObjectAnnotations. SOS stores no annotations, so the list is always empty. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.values import value

@@ -1,7 +1,5 @@
 """Operations on the retention and the legal hold of an object. Pure."""
 
-from __future__ import annotations
-
 from sos.base.values import value
 from sos.s3.documents.object_lock import BYPASS_HEADER, parse_bypass
 from sos.s3.protocol.body_plan import BodyPlan

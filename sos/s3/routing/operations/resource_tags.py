@@ -7,8 +7,6 @@ operations grant nothing, but a Deny of one applies.
 ``x-amz-account-id`` names the owner of the resource, so it is the ``expected_owner``.
 """
 
-from __future__ import annotations
-
 from sos.base.values import value
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, check_tags
 from sos.s3.protocol.body_plan import BodyPlan

@@ -1,7 +1,5 @@
 """Operations on the tags of an object. Bucket tags are in ``bucket_config``. Pure."""
 
-from __future__ import annotations
-
 from sos.base.values import value
 from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare

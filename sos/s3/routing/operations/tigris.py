@@ -16,8 +16,6 @@ follow SOS's rules. A fork does not record its source, so ``list_forks`` fails a
 ``get_bucket_info`` names none. To presign a read of the past, use the alias.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

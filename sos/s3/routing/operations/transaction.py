@@ -1,7 +1,5 @@
 """Operations that change several keys atomically: transactions and RenameObject. Pure."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """The temporary bucket of a run in one store: its creation, its objects to read, its removal."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -3,8 +3,6 @@
 Digests are computed before the measurement, and a download is compared as it arrives.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The stores and loads of a benchmark run."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum

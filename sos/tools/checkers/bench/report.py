@@ -1,7 +1,5 @@
 """Summarizes the samples of a run as medians and ratios."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from statistics import median

@@ -1,7 +1,5 @@
 """Runs a plan. The stores take turns at each load, so a drift in speed affects all alike."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """Runs one load on one store for a fixed time."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import time

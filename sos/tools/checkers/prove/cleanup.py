@@ -1,7 +1,5 @@
 """Removes the objects, uploads and versions that a run wrote below its own prefix."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ The signer shares no code with the SOS server, so that the two cannot share a bu
 retries, because every attempt is one operation of a history.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

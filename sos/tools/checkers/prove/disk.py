@@ -1,7 +1,5 @@
 """Fills a small file system, to simulate a full disk."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from sos.host.filesystem import files, lookup

@@ -1,7 +1,5 @@
 """Explains a violation: the operations, their responses, and the responses that were allowed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The operations of a history: one record per HTTP attempt. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum

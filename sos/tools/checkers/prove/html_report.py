@@ -1,7 +1,5 @@
 """Renders the report as a self-contained HTML file: verdict, evidence, then limitations."""
 
-from __future__ import annotations
-
 from html import escape
 
 from sos.tools.checkers.prove.explanation import Explanation, explain_finding

@@ -1,7 +1,5 @@
 """Renders the report as JSON, for scripts."""
 
-from __future__ import annotations
-
 import json
 
 from sos.tools.checkers.prove.explanation import explain_finding

@@ -4,8 +4,6 @@ See Wing and Gong 1993, and Lowe 2017, "Testing for linearizability". The checke
 any position or timestamp that the server reports.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace

@@ -6,8 +6,6 @@ affected, because a fault without hits tests nothing. Like TCP, it cannot lose o
 within a connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

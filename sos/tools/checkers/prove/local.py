@@ -1,7 +1,5 @@
 """Runs three SOS nodes on this machine, using only their command line and admin port."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Shrinks a violation to a short history, and computes the responses that were allowed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import combinations, islice, product

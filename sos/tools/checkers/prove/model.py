@@ -1,7 +1,5 @@
 """The sequential model of S3: compare-and-swap registers, and uploads that close once. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from sos.tools.checkers.prove.history import ANY, NONE, READS, UNMET, UNSEEN, Kind, Op, part_name

@@ -1,7 +1,5 @@
 """Injects faults into a local cluster during a run, one at a time, and counts their hits."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

@@ -1,7 +1,5 @@
 """The workloads. Each stresses one guarantee on a few keys, to expose as many bugs as possible."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Finds free ports for the processes of local nodes."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Iterator, Sequence

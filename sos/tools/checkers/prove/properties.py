@@ -6,8 +6,6 @@ then GET, and so on. The first kind that contradicts the trusted ones is blamed,
 kinds are checked without it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum

@@ -5,8 +5,6 @@ body is unique and has a unique length. GET identifies a write by its bytes, and
 its length, so a store need not compute ETags in any particular way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

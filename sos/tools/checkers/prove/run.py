@@ -1,7 +1,5 @@
 """One run: create a bucket, run the clients, do the final reads, judge, and clean up."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import secrets

@@ -1,7 +1,5 @@
 """The S3 operations that a run needs, and the interpretation of their responses."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import html

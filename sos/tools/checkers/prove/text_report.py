@@ -1,7 +1,5 @@
 """The sentences that summarize a run, shared by the terminal output and the HTML report."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from sos.tools.checkers.prove.extensions.evidence import EXTENSION_TEXTS, ExtensionResult

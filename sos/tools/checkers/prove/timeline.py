@@ -1,7 +1,5 @@
 """Draws a history as an SVG timeline with one lane per client. It shows order, not duration."""
 
-from __future__ import annotations
-
 from html import escape
 
 from sos.tools.checkers.prove.explanation import Explanation, Line

@@ -4,8 +4,6 @@
 election. Such writes take effect roughly in call order, so trying that order first is fast.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from math import inf
 

@@ -1,7 +1,5 @@
 """Turns the histories of cells into one verdict per property, claiming only what was observed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace

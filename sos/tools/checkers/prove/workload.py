@@ -1,7 +1,5 @@
 """The clients. Each sends one request at a time to one endpoint, and records every attempt."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -7,8 +7,6 @@ the key ``finding``, ``progress``, ``facts`` or ``refusal``. The first line has 
 and the last has ``end``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

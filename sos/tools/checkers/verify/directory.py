@@ -1,7 +1,5 @@
 """Verifies one data directory part by part, without writing to it."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

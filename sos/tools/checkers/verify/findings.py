@@ -1,7 +1,5 @@
 """The findings and progress reports of a verification. Pure."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """A catalog transaction that keeps its writes in memory, on top of a read-only one."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Writes are ignored instead of refused, because startup code makes its repairs be
 its checks. That code never reads back what it wrote, although it may reopen the file.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext

@@ -4,8 +4,6 @@ After a crash, the catalog is at its last checkpoint, and only the journal has t
 The stored commit index lags, so any entry may have been acknowledged, and all are applied.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from sos.base.limits import DEDUPE_ENTRIES

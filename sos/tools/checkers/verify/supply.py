@@ -4,8 +4,6 @@ A directory can be intact and still lack most bytes, because of erasure coding o
 The count runs in a child process, as the other checks of the catalog do.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

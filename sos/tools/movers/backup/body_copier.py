@@ -3,8 +3,6 @@
 Several streams receive while threads seal and write earlier packs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Set
 from contextlib import aclosing

@@ -6,8 +6,6 @@ The index is a temporary SQLite database, so memory does not grow with the numbe
 The database is in ``TMPDIR``. It holds no secret, object key or data, so it needs no encryption.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Reads bodies from packs. Nearby pieces share one request, and the next ones are read ahead."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The file ``config``: the format version, and the master key under the passphrase."""
 
-from __future__ import annotations
-
 import secrets
 import unicodedata
 from typing import Annotated, Final, Literal

@@ -4,8 +4,6 @@ The command locks the destination, holds garbage collection, and takes a snapsho
 changed rows and the missing bodies, confirms the hold and the lock, and writes the manifest last.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing

@@ -4,8 +4,6 @@ Rows lead from an object to its bodies and not back, so each affected backup's r
 results and all intermediate sets are in a temporary database, since everything may be damaged.
 """
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections.abc import AsyncIterator, Iterator

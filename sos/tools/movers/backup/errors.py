@@ -1,7 +1,5 @@
 """The errors of the backup format. Each message is one line for the operator."""
 
-from __future__ import annotations
-
 from sos.base.errors import EXIT_USAGE, SosError, StartRefused
 
 

@@ -3,8 +3,6 @@
 The hold is a lease. If the backup stops renewing it, it expires, and garbage collection continues.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Sequence

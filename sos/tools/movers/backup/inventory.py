@@ -1,7 +1,5 @@
 """What a destination's backups consist of: their manifests, and the bodies that their rows name."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The manifest, which describes one backup. A backup is complete once its manifest exists."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A backup often runs in its node's container. It shares the node's memory limit t
 kills one of the two if they exceed it together.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.limits import MIB

@@ -4,8 +4,6 @@ A body is cut into pieces, and each piece is one sealed block. A pack ends with 
 pieces, so the packs of an interrupted backup can be used without an index file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import struct

@@ -16,8 +16,6 @@ prune, packs take at most about twice the space of the bodies in use. Files whos
 have chosen are left alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass, field

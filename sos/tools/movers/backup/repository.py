@@ -1,7 +1,5 @@
 """The backups in one destination: their folders, and the sealed files in them."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

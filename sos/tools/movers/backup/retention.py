@@ -1,7 +1,5 @@
 """Decides which backups a prune keeps. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final

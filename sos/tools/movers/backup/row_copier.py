@@ -1,7 +1,5 @@
 """Writes the rows of an export as a new run, and queues the bodies that the destination lacks."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing

@@ -4,8 +4,6 @@ A backup's rows are the merge of its runs. The newest run that has a key decides
 value of None deletes the row.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from bisect import bisect_right

@@ -3,8 +3,6 @@
 Either way, a block is valid only in the file and at the offset for which it was sealed.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from sos.base.checksum import Buffer, crc64nvme

@@ -1,7 +1,5 @@
 """Runs a few writes in the background, so that the next file is prepared meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Final, Self

@@ -4,8 +4,6 @@ Backups share their files, so each pack is read once, and the CRC of each piece 
 of a body's pieces then combine to the CRC that its catalog row must have.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, closing

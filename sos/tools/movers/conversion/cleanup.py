@@ -8,8 +8,6 @@ The decision to delete a key depends only on the manifest and on that key's file
 drive. A cleanup can therefore be interrupted at any point and repeated.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -3,8 +3,6 @@
 The walk reads only that drive, so it also works on a volume that a cleanup has half emptied.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Container, Iterator

@@ -1,7 +1,5 @@
 """Checks that a converted store holds intact copies, before a cleanup deletes MinIO's files."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """What a conversion does with each file, setting and identity."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from collections import Counter

@@ -8,8 +8,6 @@ fingerprint, but is very unlikely to produce that of another version. A damaged 
 only makes a cleanup keep more files.
 """
 
-from __future__ import annotations
-
 import hashlib
 import heapq
 import json

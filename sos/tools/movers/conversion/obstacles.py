@@ -1,7 +1,5 @@
 """The reasons to refuse a conversion after its survey, each with its remedy."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, Sequence

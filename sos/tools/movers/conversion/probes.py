@@ -1,7 +1,5 @@
 """Answers health checks while a child process reads MinIO's volume."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

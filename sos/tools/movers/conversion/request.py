@@ -1,7 +1,5 @@
 """What the command line gives to a plan, a conversion or a cleanup."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

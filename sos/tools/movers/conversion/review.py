@@ -1,7 +1,5 @@
 """Finds out whether MinIO has changed its volume since SOS read it."""
 
-from __future__ import annotations
-
 import hashlib
 import shlex
 import time

@@ -1,7 +1,5 @@
 """MinIO's drives as the source of the conversion's imports."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Iterable, Iterator, Sequence

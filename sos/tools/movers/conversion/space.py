@@ -5,8 +5,6 @@ arrival, and a smaller one has replicas. Each drive gets the share of those file
 gives to its size, however full the drive is.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Decides at each start where the store is, and whether MinIO's volume must be read first."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Reads and writes the conversion's files on each drive, and detects when MinIO last ran."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Runs the stores of a conversion. They accept no S3 client, and run no lifecycle rule."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Decides the ``Fate`` of every file, setting and identity of a volume, before the copy."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import closing

@@ -8,8 +8,6 @@ MinIO takes no lock, keeps no file open and reads with ``O_NOATIME``. These sign
 - Recent releases write a file when they shut down cleanly.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import time

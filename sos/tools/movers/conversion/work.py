@@ -1,7 +1,5 @@
 """Copies a surveyed MinIO volume into its store, and records the result on every drive."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """Translates the source's ACLs, whose accounts do not exist in SOS, into canned ACLs. Pure."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.s3.access.acl import CANNED, AclPermission

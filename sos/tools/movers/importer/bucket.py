@@ -1,7 +1,5 @@
 """Imports one bucket: lists both sides, stores the settings, copies, deletes and compares."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Compares the source's bucket with the cluster's, from new listings of both. Changes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads the versions that the cluster lacks from the source, verifies them and reports failures."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator

@@ -1,7 +1,5 @@
 """Deletes the copies of versions that the source has deleted."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import islice
 

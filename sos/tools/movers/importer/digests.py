@@ -5,8 +5,6 @@ The cluster normally verifies a body while it stores it. If the source contradic
 must fit is corrupt. Any other body is stored if a second read gives the same bytes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Mapping

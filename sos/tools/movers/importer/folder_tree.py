@@ -7,8 +7,6 @@ and no link is followed. A file that changes while it is read is not stored. Lat
 sizes and times, so only `--deep` notices a change that keeps both.
 """
 
-from __future__ import annotations
-
 import mimetypes
 import os
 import stat

@@ -5,8 +5,6 @@ keys nor on the versions of one key, which arrive newest first and are copied ol
 merge also does not depend on the order in which the source lists its keys.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """Maps the KMS keys of a source to the cluster's one key, and reports what that changes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

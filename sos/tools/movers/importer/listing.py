@@ -1,7 +1,5 @@
 """Lists the buckets and the versions of the source."""
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import AsyncGenerator, Mapping, Sequence

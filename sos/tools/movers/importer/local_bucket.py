@@ -1,7 +1,5 @@
 """Reads the versions of one bucket from a ``Tree``. Its blocking calls run in threads."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping

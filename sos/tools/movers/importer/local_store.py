@@ -1,7 +1,5 @@
 """Directories as the source of an import: the drives of a stopped MinIO, or a folder tree."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

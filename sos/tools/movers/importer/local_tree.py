@@ -1,7 +1,5 @@
 """``Tree``, the interface of a source in directories, and its implementation for MinIO's drives."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial

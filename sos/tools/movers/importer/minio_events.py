@@ -1,7 +1,5 @@
 """Selects the event rules of a MinIO bucket that the receiving store can serve."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -4,8 +4,6 @@ An unreadable file or an unknown field could hold a restriction. So every entry 
 restrict is withheld, and the import names it.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -5,8 +5,6 @@ user after its policies and groups, and a service account after its user. So no 
 its ``Deny`` statements, even if the run is interrupted.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Collection, Sequence

@@ -4,8 +4,6 @@ MinIO may restrict a key after an earlier run has imported it. Such a key must n
 that a later run copies.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable

@@ -4,8 +4,6 @@ SOS applies a bucket policy to every caller. An import therefore limits the Allo
 callers. It either limits the Denies too, or reports whom they affect.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from sos.s3.access.policy.anonymous_only import (

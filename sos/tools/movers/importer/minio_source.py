@@ -1,7 +1,5 @@
 """Reads identities and quotas from MinIO's admin API. Secrets stay in memory."""
 
-from __future__ import annotations
-
 import io
 import re
 import zipfile

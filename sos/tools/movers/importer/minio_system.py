@@ -1,7 +1,5 @@
 """Reads the settings of buckets and of the server from a stopped MinIO's ``.minio.sys``."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Compares and replaces the public ACLs of versions that an earlier run has copied."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sos.base.concurrency import for_each

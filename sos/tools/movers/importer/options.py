@@ -1,7 +1,5 @@
 """The flags of an import, and the command lines that its report suggests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Pairs the source's versions with the cluster's, in the database of an ``Inventory``."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from typing import Final, NamedTuple

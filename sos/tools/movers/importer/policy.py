@@ -1,7 +1,5 @@
 """Keeps as much of another store's bucket policy as SOS can evaluate, without widening it. Pure."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

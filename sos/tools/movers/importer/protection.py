@@ -1,7 +1,5 @@
 """Describes the protection of a source's bucket, from S3's documents and from what SOS adds."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Final, NamedTuple
 

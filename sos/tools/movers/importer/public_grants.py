@@ -5,8 +5,6 @@ access block of its own, which only another service shows. The import therefore 
 requests to the source's endpoint, and gives the copy a block for the grants that none confirms.
 """
 
-from __future__ import annotations
-
 from contextlib import aclosing, suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The outcome of an import: counts for each bucket, and everything that was not carried over."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Decides, before the first write, what an import may do to a bucket. Changes nothing."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from sos.catalog.schema.buckets.protection import BucketProtection

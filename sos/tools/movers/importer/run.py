@@ -1,7 +1,5 @@
 """Runs an import: checks both ends, and imports one bucket after another."""
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 import sqlite3

@@ -4,8 +4,6 @@ An ordinary version costs one GET. Tags, an ACL and each part of a multipart ver
 request. A download names the version's id or its ETag, so that it returns the listed bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing, asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """An S3 endpoint as the source of an import."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 

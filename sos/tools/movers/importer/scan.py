@@ -4,8 +4,6 @@ The version listing is checked against the plain listing. A key on which they di
 again on its own, because stores lose entries at page boundaries. A GET settles what remains.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from sos.base.concurrency import for_each

@@ -1,7 +1,5 @@
 """Reads a bucket's configuration from the source."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Stores the settings of a ``SettingsPlan`` in the cluster."""
 
-from __future__ import annotations
-
 from sos.base.errors import SosError
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.model import BucketSetting

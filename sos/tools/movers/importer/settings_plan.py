@@ -5,8 +5,6 @@ that setting. A document other than the policy is stored whole or not at all: le
 a lifecycle rule could expire more objects. A policy that loses a Deny also loses its Allows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -5,8 +5,6 @@ again has a boundary, and what was granted to its name before that time stays re
 See https://silo.pgsty.com/blog/design/iam-revocations/.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from enum import Enum, auto
 from typing import Annotated, Any, Final

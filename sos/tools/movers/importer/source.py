@@ -1,7 +1,5 @@
 """What an import needs from its source, and how a version's attributes become those of SOS."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager

@@ -4,8 +4,6 @@ They hold the root keys and every bucket's data, so an import must not turn them
 name counts only inside a data directory, which can also hold the user's folders.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ Its rows come from the comparison and not from the copy, so a run also maps what
 has copied. The rows of an earlier file are kept, because a run may cover only some buckets.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import tempfile

@@ -1,7 +1,5 @@
 """Finds out, before a bucket restore writes, whether its result would open any access."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import replace
 from http import HTTPStatus

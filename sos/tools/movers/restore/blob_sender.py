@@ -1,7 +1,5 @@
 """Streams blobs from a backup to a running cluster, in concurrent batches."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence

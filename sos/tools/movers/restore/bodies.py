@@ -1,7 +1,5 @@
 """Reads the bodies that a batch of rows names, and writes blob files or completes inline rows."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, closing, suppress

@@ -5,8 +5,6 @@ target bucket's listing. It continues a key only from a version whose origin is 
 history, so it resumes without any state of its own.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing

@@ -4,8 +4,6 @@ A bucket that the restore did not create keeps all of these. The restore gives i
 backup's time as the creation date, by which a repeated run recognizes the bucket.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, Final, assert_never
 

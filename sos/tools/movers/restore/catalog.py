@@ -3,8 +3,6 @@
 The declaration of each table says whether its rows are copied (see ``sos.catalog.schema.lives``).
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator, Callable, Iterator, Set
 from dataclasses import replace

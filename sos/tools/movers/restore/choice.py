@@ -1,7 +1,5 @@
 """Chooses the backup to restore. It never guesses between the backups of two clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from sos.net.address import Address

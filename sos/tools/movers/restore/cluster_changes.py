@@ -1,7 +1,5 @@
 """Describes how a restored cluster differs from the cluster in its backup."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Set
 

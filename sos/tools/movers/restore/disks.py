@@ -4,8 +4,6 @@ A disk of another cluster is used only with `--reuse-disks`. Its intact files th
 and the files that the backup does not name are moved to a folder that garbage collection ignores.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """The drives that a restore fills: their checks, and the markers that keep them from starting."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections import Counter

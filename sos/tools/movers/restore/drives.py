@@ -7,8 +7,6 @@ Every drive has the file ``restoring`` until all replicas are counted. Only the 
 accepts no S3 client, ignores that file.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

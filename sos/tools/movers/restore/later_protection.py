@@ -3,8 +3,6 @@
 The AWS CLI commands of this module add the grants that were withheld.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterator

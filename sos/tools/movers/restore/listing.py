@@ -1,7 +1,5 @@
 """Reads a bucket's versions from the cluster, in step with the keys of a backup."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from sos.service.ingest.messages import ListedVersion

@@ -3,8 +3,6 @@
 The cluster reports what is missing, so an interrupted run resumes without any state of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator

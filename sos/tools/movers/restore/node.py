@@ -8,8 +8,6 @@ the new cluster id, by which a repeated restore recognizes the blob disks that i
 The journal holds two placeholder entries, so a node that joins fetches a snapshot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The bucket that a bucket restore copies, and how the result differs from it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from itertools import chain

@@ -1,7 +1,5 @@
 """Gives the versions of an earlier restore the protection that they have in this backup."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from sos.catalog.schema.model import ObjectRecord

@@ -1,7 +1,5 @@
 """A local LMDB copy of a backup's rows, and a walk over the versions in it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Runs `sos serve` on the drives of an unfinished restore. That store accepts no S3 client."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile

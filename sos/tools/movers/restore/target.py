@@ -5,8 +5,6 @@ it recognizes its blob disks. It keeps the blob files of the same backup, and de
 else that the earlier attempt wrote here.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

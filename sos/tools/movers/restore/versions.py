@@ -4,8 +4,6 @@ A key is continued only if its current version is one that a restore of this buc
 run resumes an earlier one, and never replaces or hides a version that a client wrote.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, nullcontext

@@ -1,7 +1,5 @@
 """Publishes to an AMQP 0-9-1 exchange, such as RabbitMQ's, with aio-pika."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

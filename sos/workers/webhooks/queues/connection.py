@@ -5,8 +5,6 @@ behind after a failure. On a private loop, none of that affects Raft, S3 request
 webhook, and closing the loop ends every task.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

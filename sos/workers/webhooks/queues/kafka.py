@@ -1,7 +1,5 @@
 """Publishes to a Kafka topic with aiokafka."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Publishes to a NATS subject with nats-py."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from typing import Final

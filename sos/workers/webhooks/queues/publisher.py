@@ -1,7 +1,5 @@
 """What each kind of broker implements."""
 
-from __future__ import annotations
-
 import ssl
 from functools import cache
 from typing import Final, Protocol

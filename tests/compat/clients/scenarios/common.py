@@ -4,8 +4,6 @@ This module runs in the client's environment, not in that of SOS, so it may impo
 library.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each grant deletes all identities, and creates them again with the same names and access key id.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from random import Random

@@ -4,8 +4,6 @@ An account is an object whose size is its balance, so one LIST page gives the to
 multipart object that is renamed and copied, and must keep its bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from random import Random

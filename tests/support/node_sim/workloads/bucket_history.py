@@ -5,8 +5,6 @@ their bytes. Any other listing is therefore part of a transaction, a rollback or
 operator makes all changes, so it knows which generations each bucket and snapshot may show.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from itertools import count

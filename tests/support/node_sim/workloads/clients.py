@@ -1,7 +1,5 @@
 """Simulated clients that send a mixed load of unique values and record it for the checkers."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """Objects that are written once and never deleted, with slow readers that race against drops."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing
 from typing import Final

@@ -1,7 +1,5 @@
 """Encrypted objects and an open upload, with writes that race against a key rotation (P37)."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 from random import Random

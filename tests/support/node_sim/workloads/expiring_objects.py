@@ -4,8 +4,6 @@ A day lasts ``DAY_MS`` here. The client computes each due time from the response
 without the product's rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 from math import inf

@@ -1,7 +1,5 @@
 """A simulated consumer whose replay of the change feed must equal the bucket (P25)."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Objects that are encoded on arrival during the faults, and are never overwritten."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import aclosing, contextmanager
 from functools import partial

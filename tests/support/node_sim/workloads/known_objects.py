@@ -1,7 +1,5 @@
 """Objects whose bytes are known, for a client that checks whether the store serves."""
 
-from __future__ import annotations
-
 from contextlib import aclosing
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Simulated clients for batch deletes, paged listings, and uploads that race with an abort."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from random import Random

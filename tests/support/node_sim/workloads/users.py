@@ -4,8 +4,6 @@ P28: a request succeeds only if it had access after its last byte was sent. It i
 lacked access at some moment between its start and its end.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from random import Random

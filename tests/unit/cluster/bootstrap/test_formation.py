@@ -1,7 +1,5 @@
 """Formation's messages, rules and record, and the reasons that it reports for waiting."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -8,8 +8,6 @@ State is durable before it is reported, so a crash is equivalent to a delayed me
 be wiped at any time.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The identity of a data directory (docs/internals/raft.md)."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

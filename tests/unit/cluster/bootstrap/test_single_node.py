@@ -1,7 +1,5 @@
 """The safeguards for a node whose command line names no other node."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.catalog.schema.model import Member

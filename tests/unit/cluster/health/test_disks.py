@@ -2,8 +2,6 @@
 disks.
 """
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from math import isnan

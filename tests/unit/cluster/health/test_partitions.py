@@ -1,7 +1,5 @@
 """Tests of the warnings that the leader derives from the members' connectivity reports."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.base.packing import pack

@@ -1,7 +1,5 @@
 """Membership changes: request validation, the leader's steps, and the responses (P12, P16)."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from dataclasses import replace

@@ -13,8 +13,6 @@ To search further than CI does, give the time for each instance:
     python -m tests.unit.cluster.membership.test_model [SECONDS]
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The address that a node advertises."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.cluster.membership.own_address import OwnAddress

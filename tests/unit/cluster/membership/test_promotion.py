@@ -1,7 +1,5 @@
 """Promotion of join candidates: the leader's next step in each situation."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

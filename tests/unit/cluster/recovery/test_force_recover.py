@@ -1,7 +1,5 @@
 """The plan that `sos recover` derives from a survivor's member list, and its refusals."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 

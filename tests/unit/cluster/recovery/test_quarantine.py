@@ -1,7 +1,5 @@
 """Renewal of a damaged directory: write order, quarantine, the damage note and `sos rejoin`."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests of when a damaged node rebuilds automatically, and when it waits for an operator."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Set

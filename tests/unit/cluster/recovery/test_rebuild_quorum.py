@@ -1,7 +1,5 @@
 """A damaged node may rebuild only once the other members hold every acknowledged write."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

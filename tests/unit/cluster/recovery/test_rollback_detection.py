@@ -1,7 +1,5 @@
 """When a node with a rolled-back disk keeps running, and when it is rebuilt."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The conditions under which a catalog that is mostly free pages is compacted."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from contextlib import closing

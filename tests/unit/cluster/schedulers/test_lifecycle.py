@@ -1,7 +1,5 @@
 """When the leader starts a lifecycle scan, and which time the scan uses."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.base.timing.slowdown import Slowdown

@@ -1,7 +1,5 @@
 """The resync scheduler: when a member is compared, how failures are retried, and log holds."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import cast
 

@@ -1,7 +1,5 @@
 """The scrub scheduler: request distribution, the pass that serves each request, and status."""
 
-from __future__ import annotations
-
 from sos.base.limits import MIB
 from sos.catalog.schema.model import NodeId
 from sos.cli.operations.scrub import scrub_problems

@@ -1,7 +1,5 @@
 """Tests canned ACLs and explicit grants, in headers and in documents."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.s3.access.acl import (

@@ -1,7 +1,5 @@
 """Tests every operation against every kind of limited access key."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

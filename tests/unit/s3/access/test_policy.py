@@ -1,7 +1,5 @@
 """Tests policy validation, and access under policies, ACLs, ownership and public access blocks."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests SigV4 verification against botocore's signer."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 

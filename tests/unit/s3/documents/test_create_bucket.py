@@ -1,7 +1,5 @@
 """Tests the location, tags, ACL and object ownership of a CreateBucket."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.catalog.schema.model import BucketSetting

@@ -1,7 +1,5 @@
 """Tests the parsing and rendering of lifecycle documents. botocore reads the results."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.catalog.schema.buckets.lifecycle import pack_rules, unpack_rules

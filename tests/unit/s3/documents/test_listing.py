@@ -1,7 +1,5 @@
 """Tests the parameters and continuation tokens of listings."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.catalog.schema.model import BucketRecord

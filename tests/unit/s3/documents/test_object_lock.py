@@ -1,7 +1,5 @@
 """Tests the documents and headers of object lock."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.catalog.schema.buckets.object_lock import DefaultRetention

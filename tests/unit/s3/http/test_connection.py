@@ -1,7 +1,5 @@
 """Tests connections and the server: deadlines, body reads, connection limits and eviction."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

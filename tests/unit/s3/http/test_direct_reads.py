@@ -1,7 +1,5 @@
 """Tests reading a body from a real socket directly into the reader's buffer."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

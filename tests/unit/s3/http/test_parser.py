@@ -1,7 +1,5 @@
 """Tests what the HTTP/1.1 parser accepts, and that it rejects everything else."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

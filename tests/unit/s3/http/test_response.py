@@ -1,7 +1,5 @@
 """Streamed responses deliver every byte in order, with or without a share of the memory budget."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Tests the server as it runs on Windows: on the standard loop, without the kernel's counters."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Tests the memory accounting and the eviction order of unauthenticated connections."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.base.limits import KIB, MIB

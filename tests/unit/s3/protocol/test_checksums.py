@@ -1,7 +1,5 @@
 """Tests how a body's digests are declared, computed and verified."""
 
-from __future__ import annotations
-
 import hashlib
 import zlib
 from base64 import b64encode

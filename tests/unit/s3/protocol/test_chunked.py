@@ -1,7 +1,5 @@
 """Tests the framing, lengths, signatures and trailers of aws-chunked bodies."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.s3.auth.sigv4 import Payload, PayloadMode, Verified, parse_payload

@@ -1,7 +1,5 @@
 """Tests conditions and ranges (RFC 9110, 13 and 14)."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.catalog.schema.model import ALWAYS, SOURCE_ALWAYS, CopySourceCondition, WriteCondition

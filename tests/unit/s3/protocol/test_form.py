@@ -1,7 +1,5 @@
 """Tests the form parser and its limits, with the input split at various sizes."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.s3.auth.post_policy import parse_policy

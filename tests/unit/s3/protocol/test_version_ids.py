@@ -1,7 +1,5 @@
 """Version ids are opaque, and SOS recognizes the ids that it issued."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

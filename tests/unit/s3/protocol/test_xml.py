@@ -1,7 +1,5 @@
 """Tests request and response documents. Responses are read back with botocore's parser."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

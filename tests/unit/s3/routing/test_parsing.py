@@ -1,7 +1,5 @@
 """Tests which requests parse into which operation, and which are refused."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import Any
 

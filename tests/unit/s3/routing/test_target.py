@@ -1,7 +1,5 @@
 """Tests routing by host, path, query and method."""
 
-from __future__ import annotations
-
 import pytest
 
 from sos.base.limits import HEADER_BYTES_MAX, KEY_BYTES_MAX

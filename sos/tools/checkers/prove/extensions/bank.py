@@ -5,8 +5,6 @@ atomically. A parcel is a larger object that a single client moves from key to k
 a token and is retried until the store decides, so the final state is known exactly.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import time

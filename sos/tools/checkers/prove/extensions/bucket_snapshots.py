@@ -4,8 +4,6 @@ The check has its own two buckets. A snapshot of the run's bucket would retain e
 and so hide faults of garbage collection from the other checks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from functools import partial

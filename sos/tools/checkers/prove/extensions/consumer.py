@@ -1,7 +1,5 @@
 """A consumer that follows the change feed, and asks a random endpoint for each page."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any, NoReturn

@@ -1,7 +1,5 @@
 """The properties of the extensions, the evidence for and against them, and their verdicts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 from enum import Enum

@@ -1,7 +1,5 @@
 """Checks the events of a change feed against the acknowledged writes and a listing. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Each round has its own prefix and ends with all writes decided, so a long run ne
 than a short one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """A client that sends each request to a random endpoint, and retries through the others."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random
