@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from sos.base.limits import DEDUPE_ENTRIES, GIB, KIB, MIB
-from sos.catalog.store.apply import DIGESTS_KEPT
 from sos.catalog.store.checkpoints import UNSYNCED_BYTES_MAX
+from sos.catalog.store.writing.apply import DIGESTS_KEPT
 from sos.config.disk_sizes import sizes_for
 from sos.config.model import TestConfig
 from sos.raft.api import RaftSettings

@@ -11,7 +11,6 @@ from sos.catalog.rules.view import AddInline, AddVersionRow, PutBucket, PutObjec
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.records import CatalogState
-from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.environment import (
     Environment,
     begin,
@@ -19,8 +18,9 @@ from sos.catalog.store.environment import (
     open_writer,
     read_pointer,
 )
-from sos.catalog.store.views import View
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.views import View
+from sos.catalog.store.writing.blob_writer import BlobRowWriter
+from sos.catalog.store.writing.writer import RowWriter
 from sos.shared.lifecycle_rule import DAY_MS
 
 KEYS_PER_PREFIX: Final = 1000

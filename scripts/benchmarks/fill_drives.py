@@ -20,14 +20,14 @@ from sos.base.timing.clock import SystemIds
 from sos.blob.ids import BlobIds
 from sos.blob.store.format import BlockChecksums, encode_tail
 from sos.blob.store.layout import blob_path
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.rules.view import PutBucket
 from sos.catalog.schema import keys, model, records
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import begin, open_writer
-from sos.catalog.store.holder_index import HolderIndex
-from sos.catalog.store.views import View
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.views import View
+from sos.catalog.store.writing.holder_index import HolderIndex
+from sos.catalog.store.writing.writer import RowWriter
 from sos.cluster.bootstrap.identity import read_identity
 from sos.host.storage.disk import SystemDisk
 from sos.raft.engine import NO_OP

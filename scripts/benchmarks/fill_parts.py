@@ -13,7 +13,7 @@ from sos.base.timing.clock import SystemIds
 from sos.blob.ids import BlobIds
 from sos.blob.store.format import BlockChecksums, encode_tail
 from sos.blob.store.layout import blob_path
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema import codec, commands, model
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.catalog_store import CatalogStore

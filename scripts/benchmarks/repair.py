@@ -27,8 +27,8 @@ from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import begin, open_writer
-from sos.catalog.store.views import View
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.views import View
+from sos.catalog.store.writing.writer import RowWriter
 from tests.support.cluster import balancing
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, TestNode
 from tests.support.cluster.objects import BUCKET, blobs_on_disk, make_bucket

@@ -10,5 +10,5 @@ Nodes with the same applied index have the same digests. A batch of entries and 
 are committed in one transaction. A record with an invalid checksum is never returned. The package
 does not use Raft, sockets or clocks.
 
-Read docs/internals/catalog.md first, and then ``store.apply``.
+Read docs/internals/catalog.md first, and then ``store.writing.apply``.
 """

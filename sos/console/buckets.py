@@ -24,8 +24,8 @@ from sos.console.call import Call, Caller, read_json, read_range
 from sos.console.logins import Logins
 from sos.console.responses import ConsoleError, respond_json
 from sos.console.s3_client import S3Client, S3Request
-from sos.s3.access import publishing
-from sos.s3.access.bucket_settings import OPEN, block_of, parse_block, render_block
+from sos.s3.access.buckets import publishing
+from sos.s3.access.buckets.bucket_settings import OPEN, block_of, parse_block, render_block
 from sos.s3.access.policy.parser import split_bindings
 from sos.s3.access.policy.text import normalize_policy
 from sos.s3.errors import S3Error

@@ -17,7 +17,7 @@ from sos.shared.grant_pairs import check_pairs
 from sos.shared.iam_shapes import Text
 
 if TYPE_CHECKING:
-    from sos.catalog.store.row_reader import RowReader
+    from sos.catalog.store.reading.row_reader import RowReader
 
 Access = Literal["read", "write", "deploy"]
 Names = Annotated[tuple[Annotated[Text, Meta(min_length=1)], ...], Meta(max_length=100)]

@@ -4,14 +4,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyId, AccountId
 from sos.catalog.schema.security.signers import operator_id
 from sos.s3.access.decisions import decide
 from sos.s3.errors import AccessDenied
 
 if TYPE_CHECKING:
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.auth.caller import Caller
     from sos.s3.auth.callers import Callers
 

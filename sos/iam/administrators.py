@@ -12,8 +12,8 @@ import shlex
 from collections.abc import Iterator
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS, ADMINISTRATOR_POLICY, Admin
-from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.security.identities import (
     AnyRecord,
@@ -25,7 +25,7 @@ from sos.iam.actors import Actor, SignedCaller
 from sos.iam.errors import InvalidInput
 from sos.s3.access.administration import admin_denials
 from sos.s3.access.policy.model import Policy
-from sos.s3.access.stored_principals import managed_policies, policies_of
+from sos.s3.access.principals.stored_principals import managed_policies, policies_of
 from sos.s3.errors import AccessDenied
 
 

@@ -13,7 +13,7 @@ from sos.config.model import ISSUER_TAG, DeclaredIssuer
 from sos.iam.actions import minio, providers
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import Scope
-from sos.s3.access.sign_on_groups import EVERYONE
+from sos.s3.access.reports.sign_on_groups import EVERYONE
 from sos.shared.oidc import issuer_url
 
 _NO_CLAIM: Final = "(none)"

@@ -17,13 +17,13 @@ from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.level_adoption import await_first_level
-from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import account_number
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.schema.security.identities import AnyRecord, ChangeIdentities, IdentityKind
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.iam.actors import Actor, SignedCaller
 from sos.iam.administrators import guard_administrators
 from sos.iam.declaration import Step

@@ -12,8 +12,8 @@ from typing import Final
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.schema.security.identities import FormerGrant, ProviderRecord
 from sos.iam.scope import Scope
-from sos.s3.access.sign_on_groups import policies_for
-from sos.s3.access.stored_principals import managed_policies
+from sos.s3.access.principals.stored_principals import managed_policies
+from sos.s3.access.reports.sign_on_groups import policies_for
 
 FORMER_GRANTS_MAX: Final = 200
 _KEPT_MS: Final = 2 * 86_400_000  # A sign-in lasts 12 hours. The rest allows for clock skew.

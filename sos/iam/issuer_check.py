@@ -7,10 +7,10 @@ from functools import partial
 from typing import Final, Literal
 
 from sos.base.timing.clock import Clock
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, ProviderRecord
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.iam.directory import Catalog
 from sos.iam.oidc import issuers, tokens
 from sos.iam.oidc.code_flow import requested_scopes
@@ -22,8 +22,8 @@ from sos.iam.sts.messages import AssumeRoleWithWebIdentity
 from sos.iam.sts.rules import SessionRules
 from sos.iam.sts.service import registered_provider
 from sos.s3.access.policy.context import context_of_time
-from sos.s3.access.principal import principal_of
-from sos.s3.access.sign_on_groups import policy_names
+from sos.s3.access.principals.principal import principal_of
+from sos.s3.access.reports.sign_on_groups import policy_names
 from sos.s3.auth.session_endings import ENDING_CLAIMS
 from sos.s3.errors import S3Error
 from sos.shared.iam_results import IssuerFinding

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.timing.clock import IdSource
-from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccountId, account_number
 from sos.catalog.schema.security.identities import (
     LEVEL_16_POLICIES,
@@ -29,7 +29,7 @@ from sos.s3.errors import MalformedPolicy, PolicyTooLarge
 from sos.shared.oidc import issuer_url
 
 if TYPE_CHECKING:
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
 
 # The built-in policies in the form of managed policies, by id.
 BUILTIN_RECORDS: Final = {

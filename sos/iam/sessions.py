@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Unavailable
-from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.security.identities import ChangeIdentities, TokenSeal
 from sos.catalog.schema.security.master_keys import plain_secret
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from sos.base.crypto.key_wrapping import KeyWrapper
     from sos.base.timing.clock import IdSource
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.iam.directory import Catalog
     from sos.shared.signer import Credentials
 

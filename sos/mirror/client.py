@@ -24,7 +24,7 @@ from sos.base.timing.clock import Clock
 from sos.blob.rate_limit import Throttle, unthrottled
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource
 from sos.catalog.schema.security.master_keys import plain_secret
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.net.http_client import cause_of, open_session
 from sos.net.trust import context_trusting
 from sos.service.ingest.messages import decode

@@ -11,7 +11,7 @@ from sos.base.checksum import crc64nvme
 from sos.base.concurrency import task_group
 from sos.base.errors import Corruption, NotFound
 from sos.catalog.schema.model import BucketRecord
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.mirror.client import MirrorError, SourceClient
 from sos.service.encryption.key_requests import CustomerKeyError
 from sos.service.ingest.messages import encode

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.iam.access_levels import Access, grants_history_in_prefix
 from sos.iam.bucket_grants import (
@@ -20,10 +20,10 @@ from sos.iam.bucket_grants import (
     write_grants,
 )
 from sos.mirror.rule_comparison import RuleComparison
-from sos.s3.access.holders import IdentityHolder
 from sos.s3.access.policy.model import Effect
 from sos.s3.access.policy.patterns import WILDCARD
-from sos.s3.access.sign_on_groups import policy_names
+from sos.s3.access.reports.holders import IdentityHolder
+from sos.s3.access.reports.sign_on_groups import policy_names
 from sos.service.mirror.messages import Layers
 from sos.shared.iam_results import ALL_BUCKETS, BucketGrant
 

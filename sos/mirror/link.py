@@ -14,7 +14,7 @@ from sos.base.limits import KIB, MIB
 from sos.base.timing.clock import Clock
 from sos.blob.rate_limit import average_throttle
 from sos.catalog.schema.mirroring.mirrors import MirrorSource
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.mirror.client import SourceClient
 from sos.service.ingest.messages import WHOLE_BYTES_MAX
 from sos.service.services import Services

@@ -7,12 +7,12 @@ site ever had.
 
 from dataclasses import replace
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord, SourceState
 from sos.catalog.schema.security.identity_tables import holder_digest, issuer_digest
-from sos.catalog.store.row_reader import RowReader
-from sos.s3.access.holders import holders_of
+from sos.catalog.store.reading.row_reader import RowReader
+from sos.s3.access.reports.holders import holders_of
 from sos.s3.protection.mirrors import (
     MirrorProtection,
     description_of,

@@ -6,19 +6,19 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from sos.base.names.kms_key import KmsKey
-from sos.catalog.rules.leading_slash import copy_slash_obstacle, identities_deny_slash
+from sos.catalog.rules.buckets.leading_slash import copy_slash_obstacle, identities_deny_slash
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import Handover, MirrorAccess, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.mirror.kms import key_name_differences
 from sos.mirror.rights import rights_differences
-from sos.s3.access.exposure import exposure_of_settings
+from sos.s3.access.buckets.public_read import public_access
 from sos.s3.access.policy.parser import parse_bucket_policy
-from sos.s3.access.public_read import public_access
+from sos.s3.access.reports.exposure import exposure_of_settings
 from sos.s3.protection.comparison import compare, missing_statements
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirror_source import USERS_MAX, may_have_object_acls, users_of

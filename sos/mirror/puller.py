@@ -31,7 +31,7 @@ from sos.catalog.schema.mirroring.mirrors import (
     SourceState,
 )
 from sos.catalog.schema.results import TaskStarted
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.mirror.client import MirrorError, mirror_name
 from sos.mirror.findings import CAUSED_BY_OBJECTS, Finding, finding_of, require_accepted
 from sos.mirror.link import Link

@@ -20,10 +20,16 @@ from sos.mirror.rule_comparison import (
     uncompared_kms,
 )
 from sos.mirror.sign_ons import sign_on_differences
-from sos.s3.access.acl import AUTHENTICATED_USERS, grants_of
-from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder, all_holders, holders_of
+from sos.s3.access.buckets.acl import AUTHENTICATED_USERS, grants_of
 from sos.s3.access.policy.model import Effect
 from sos.s3.access.policy.references import number_in, references
+from sos.s3.access.reports.holders import (
+    IdentityHolder,
+    KeyHolder,
+    SignOnHolder,
+    all_holders,
+    holders_of,
+)
 from sos.s3.protection.identity_rights import kms_digests
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
 from sos.s3.protection.named_policy import NamedPolicy

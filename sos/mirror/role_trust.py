@@ -2,16 +2,16 @@
 
 from collections.abc import Iterator, Sequence
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.identity_tables import holder_digest
 from sos.mirror.client import quoted
 from sos.mirror.corrections import command
 from sos.mirror.rule_comparison import NO_SESSIONS, RuleComparison, more_open, stricter, uncompared
-from sos.s3.access.holders import Holder, IdentityHolder, KeyHolder
 from sos.s3.access.policy.binding import find_account
 from sos.s3.access.policy.model import Effect
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals.principal import principal_of
+from sos.s3.access.reports.holders import Holder, IdentityHolder, KeyHolder
 from sos.s3.protection.excess_rights import excess_actions
 from sos.s3.protection.session_rights import (
     ASSUME_ROLE,

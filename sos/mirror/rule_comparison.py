@@ -12,13 +12,13 @@ from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import SourceState
 from sos.catalog.schema.model import NOBODY, BucketSetting
 from sos.catalog.schema.security.identity_tables import holder_digest
-from sos.s3.access.acl import AUTHENTICATED_USERS, acl_allows
 from sos.s3.access.actions import DELETE, GET, LIST, PUT
-from sos.s3.access.granting import GRANTING_ACTIONS
-from sos.s3.access.holders import Holder, KeyHolder
+from sos.s3.access.buckets.acl import AUTHENTICATED_USERS, acl_allows
+from sos.s3.access.buckets.rules_cache import rules_in
 from sos.s3.access.permissions import BucketRules
-from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.rules_cache import rules_in
+from sos.s3.access.principals.principal import Principal, principal_of
+from sos.s3.access.reports.granting import GRANTING_ACTIONS
+from sos.s3.access.reports.holders import Holder, KeyHolder
 from sos.s3.protection.excess_rights import excess_actions
 from sos.s3.protection.identity_rights import (
     COMPARED_ACTIONS,

@@ -8,7 +8,7 @@ by itself, or one of them has a Deny that only the source applies.
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.security.identities import ProviderRecord
 from sos.catalog.schema.security.identity_tables import issuer_digest
@@ -22,11 +22,11 @@ from sos.mirror.rule_comparison import (
     uncompared,
     uncompared_kms,
 )
-from sos.s3.access.holders import SignOnHolder, sign_on_label
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.model import Effect
-from sos.s3.access.sign_on_groups import EVERYONE
-from sos.s3.access.stored_principals import managed_policies
+from sos.s3.access.principals.stored_principals import managed_policies
+from sos.s3.access.reports.holders import SignOnHolder, sign_on_label
+from sos.s3.access.reports.sign_on_groups import EVERYONE
 from sos.s3.protection.identity_rights import kms_digests, make_rule
 from sos.s3.protection.session_rights import may_sign_in
 from sos.service.mirror.messages import Layers, SignOnRights

@@ -11,7 +11,7 @@ from sos.base.names.bucket_names import is_bucket_name
 from sos.base.values import value
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord, SourceState
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.mirror.client import quoted
 from sos.service.ingest.messages import decode, encode
 from sos.service.mirror.messages import Buckets

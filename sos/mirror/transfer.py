@@ -23,7 +23,7 @@ from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import Corruption, Unavailable
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import KEY_BYTES_MAX
-from sos.catalog.rules.encryption_default import requires_encryption
+from sos.catalog.rules.buckets.encryption_default import requires_encryption
 from sos.catalog.rules.mirror.reads import find_body
 from sos.catalog.schema.mirroring.mirror_tables import RESENT_BYTES_MAX
 from sos.catalog.schema.mirroring.mirrors import (
@@ -35,7 +35,7 @@ from sos.catalog.schema.mirroring.mirrors import (
 from sos.catalog.schema.model import EncryptionMode, ObjectRecord
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.encryption import stored_size
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.mirror.client import Arguments, MirrorError, mirror_name, quoted
 from sos.mirror.findings import Blocked, Finding, require_accepted
 from sos.mirror.link import Link

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from sos.base.names.kms_key import KmsKey
     from sos.catalog.schema.model import FormationRecord, Stored, VersionNumber
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.protocol.copy_source import CopySource
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.encryption.key_requests import EncryptionRequest

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from sos.base.errors import Unavailable
-from sos.catalog.rules.versions import has_lock
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.model import ALWAYS
 from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
 from sos.s3.access.authorizer import Authorizer
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Coroutine
 
     from sos.base.timing.clock import Clock
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.auth.authenticate import Authenticator
     from sos.s3.exchange import Exchange, Response
     from sos.s3.http.upload_admission import UploadAdmission

@@ -15,7 +15,7 @@ from sos.base.limits import (
 )
 from sos.base.names.bucket_names import check_bucket_name
 from sos.base.names.kms_key import MASTER_KEY_SETTING
-from sos.catalog.rules.versions import has_lock
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.buckets.object_lock import pack_retention
 from sos.catalog.schema.buckets.website import with_own_pin
@@ -34,8 +34,8 @@ from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.encryption import SALT_BYTES
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.s3.access.acl import accounts_in, is_public
-from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
+from sos.s3.access.buckets.acl import accounts_in, is_public
+from sos.s3.access.buckets.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.binding import bind_principals, find_account
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.documents.create_bucket import new_bucket_settings
@@ -63,7 +63,7 @@ from sos.shared.origins import ORIGIN_BYTES
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, ObjectLock, StoredHeaders
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.buckets.service import BucketService
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.ingest.messages import ImportedVersion, NewBucket, NewVersion, Revision

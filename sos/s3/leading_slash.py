@@ -17,7 +17,7 @@ from sos.s3.routing import operations as ops
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.protocol.copy_source import CopySource
     from sos.s3.protocol.xml import DeleteRequest
     from sos.service.catalog_access.session import CatalogSession

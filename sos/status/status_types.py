@@ -413,7 +413,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     advice: str = ""  # What to do about the most urgent drive, or else the first warning.
     clock: ClockStatus | None = None  # None while the clocks agree with the trusted time.
     doubted_jumps: list[DoubtedJump] = []  # Those that the operator can confirm as downtime.
-    # The cluster's pause stops no rule. See ``sos.catalog.rules.lifecycle.is_idle_pause``.
+    # The cluster's pause stops no rule. See ``sos.catalog.rules.buckets.lifecycle.is_idle_pause``.
     is_lifecycle_pause_idle: bool = False
     is_history_paused: bool = False  # The cluster's pause holds a history window or a schedule.
     forecast: Forecast | None = None  # From the usage records of the node that answered.

@@ -30,8 +30,8 @@ from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
 from sos.base.timing.ticks import until_tick_s
 from sos.blob.ids import id_prefix, is_fragment_id
-from sos.catalog.rules.new_files import id_refusal
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.new_files import id_refusal
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.replicas.erasure import MARKS_MAX, AbandonFragments
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from sos.blob.store.files import BlobFiles
     from sos.blob.store.quarantine import QuarantinedFile
     from sos.catalog.schema.backups import GcHold
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.replicas.peers import MemberAddresses
 

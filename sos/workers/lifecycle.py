@@ -1,8 +1,9 @@
 """Finds the versions and uploads that lifecycle rules expire. Runs in the leader's gateway 0.
 
 The scan reads the local view and only proposes. Apply checks each version and upload again
-(``sos.catalog.rules.lifecycle``), so a stale view, a concurrent scan or an interrupted scan is
-harmless. The scan of a large bucket stores its position in the catalog, for the next leader.
+(``sos.catalog.rules.buckets.lifecycle``), so a stale view, a concurrent scan or an interrupted
+scan is harmless. The scan of a large bucket stores its position in the catalog, for the next
+leader.
 """
 
 import asyncio
@@ -15,8 +16,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.reporting.telemetry import log
 from sos.base.timing.batch_size import batch_sizes
-from sos.catalog.rules.lifecycle import EXPIRED_MAX, must_wait
-from sos.catalog.rules.versions import lifecycle
+from sos.catalog.rules.buckets.lifecycle import EXPIRED_MAX, must_wait
+from sos.catalog.rules.objects.versions import lifecycle
 from sos.catalog.schema.buckets.lifecycle import is_due, pack_rules
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.commands import DueUpload, DueVersion, Expire, SetLifecycleProgress
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.buckets.lifecycle import Rules
     from sos.catalog.schema.model import BucketRecord, UploadId
     from sos.catalog.schema.results import ListedObject
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
 
 

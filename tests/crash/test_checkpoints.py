@@ -21,7 +21,7 @@ from sos.catalog.store import catalog_store
 from sos.catalog.store.catalog_store import CatalogStore, verify_snapshot
 from sos.catalog.store.checkpoints import read_records, roll_back
 from sos.catalog.store.environment import begin, checkpoint_index, open_for_inspection
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.host.filesystem import files
 from sos.raft.member_list import MemberList
 from sos.raft.messages import encode_members

@@ -43,8 +43,8 @@ from sos.catalog.schema.snapshots.history import (
 )
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.schema.transaction import CopyKey, Transact
-from sos.catalog.store.changes import read_changes
-from sos.catalog.store.wrapped_keys import next_batch
+from sos.catalog.store.listing.changes import read_changes
+from sos.catalog.store.writing.wrapped_keys import next_batch
 from sos.config.master_key import MasterKeys
 from tests.support.models.bucket_history import Content, ModelBucket, Rollback, differences, listing
 from tests.support.samples.catalog import ROOT, blob_body, copy, inline_body, move_key, put

@@ -21,7 +21,7 @@ from sos.catalog.schema.keys import (
 from sos.catalog.schema.records import encode_object, seal
 from sos.catalog.schema.results import KeyPage, ListedObject
 from sos.catalog.store.environment import Cursor
-from sos.catalog.store.list_objects import rows_from, scan_keys
+from sos.catalog.store.listing.list_objects import rows_from, scan_keys
 from tests.support.samples.catalog import object_record
 
 BUCKET_ID = 7 << 16

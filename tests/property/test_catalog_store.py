@@ -23,7 +23,7 @@ from sos.catalog.schema.commands import (
 )
 from sos.catalog.schema.model import AccessKeyId, CopySourceCondition, StoredHeaders, WriteCondition
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from tests.support.samples.catalog import (
     NODES,
     ROOT,

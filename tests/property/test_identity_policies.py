@@ -11,7 +11,7 @@ from sos.s3.access.decisions import Grant
 from sos.s3.access.permissions import find_grant, may
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.text import normalize_policy
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals.principal import principal_of
 from tests.support.samples.policies import ANN, HOME, OTHER, S3, document, parsed, rules, user
 from tests.support.samples.policy_model import naive
 

@@ -8,7 +8,7 @@ from sos.catalog.schema.security.condition_keys import context_of_client
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals.principal import principal_of
 from sos.s3.access.readable_prefixes import ReadablePrefixes
 
 PIECES = ("a", "b", "*", "?", "${*}", "${aws:username}", "${aws:referer, 'a'}")

@@ -10,9 +10,9 @@ from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, BucketSetting, Stored
 from sos.catalog.schema.results import Done
 from sos.s3.access.authorize import RequestAuthorization
-from sos.s3.access.bucket_settings import REMOVED
+from sos.s3.access.buckets.bucket_settings import REMOVED
+from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.evaluation import SharedState
-from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.auth.callers import Callers
 from sos.service.catalog_access.session import CatalogSession

@@ -18,7 +18,7 @@ from sos.base.limits import MIB
 from sos.blob.store.layout import blob_path
 from sos.catalog.schema.model import AccessKeyId, Stored, StoredHeaders
 from sos.catalog.schema.results import Digests
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.reporting.status import formed_status
 from sos.raft.api import Applied, ProposeOutcome
 from sos.service.objects.requests import CopyRequest, FoundObject, ObjectRef, PutRequest

@@ -13,8 +13,9 @@ from sos.base.errors import EXIT_DISK, FatalStop, StorageFull, Unavailable
 from sos.base.limits import BLOB_DURABLE_S_MAX, KIB
 from sos.blob.store.layout import PINS
 from sos.catalog.schema.model import Stored, StoredHeaders, WriteCondition
-from sos.catalog.store import catalog_store, upload_writer
+from sos.catalog.store import catalog_store
 from sos.catalog.store.environment import read_pointer
+from sos.catalog.store.writing import upload_writer
 from sos.cluster.reporting.member_status import member_views
 from sos.service.objects.requests import CreateUploadRequest
 from sos.service.services import Services

@@ -10,7 +10,7 @@ from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.schema import records
 from sos.catalog.schema.model import BlobId, BlobRecord
-from sos.catalog.store.export import RowBatch, SnapshotFile
+from sos.catalog.store.reading.export import RowBatch, SnapshotFile
 
 _BATCH_BYTES: Final = MIB
 _LOOKUPS_MAX: Final = 1024  # in one batch

@@ -28,8 +28,8 @@ from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
 from sos.base.timing.ticks import until_tick_s
 from sos.catalog.store.environment import LmdbError
-from sos.catalog.store.export import SnapshotFile, open_snapshot_file
 from sos.catalog.store.reader import ViewSource
+from sos.catalog.store.reading.export import SnapshotFile, open_snapshot_file
 from sos.config.disk_sizes import DiskSizes
 from sos.host.filesystem import lookup
 from sos.host.filesystem.anchor import anchored, ensure_directory, remove_file

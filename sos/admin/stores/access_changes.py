@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 from msgspec import structs
 
 from sos.admin.stores.rights import suspension
-from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.rules.stored_policies import mentioning
+from sos.catalog.rules.security.identity_reader import IdentityReader
+from sos.catalog.rules.security.stored_policies import mentioning
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord, AccountId
 from sos.catalog.schema.security.identities import (
     IdentityKind,
@@ -21,18 +21,18 @@ from sos.catalog.schema.security.identities import (
     ProviderRecord,
 )
 from sos.catalog.schema.security.identity_tables import IDENTITIES
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.iam.access_levels import Access, Names, access_policy, grants_history_in_prefix
 from sos.iam.declaration import Step
 from sos.iam.directory import RecordChange
 from sos.s3.access.decisions import decide_trust
-from sos.s3.access.effects import Right, rights_in, rights_of_limits
-from sos.s3.access.holders import IdentityHolder, KeyHolder, SignOnHolder
 from sos.s3.access.policy.model import Policy, PolicyKind
 from sos.s3.access.policy.parser import parse_policy
-from sos.s3.access.prediction import resolved_principal
-from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.stored_principals import managed_policies, policies_of
+from sos.s3.access.principals.principal import Principal, principal_of
+from sos.s3.access.principals.stored_principals import managed_policies, policies_of
+from sos.s3.access.reports.effects import Right, rights_in, rights_of_limits
+from sos.s3.access.reports.holders import IdentityHolder, KeyHolder, SignOnHolder
+from sos.s3.access.reports.prediction import resolved_principal
 from sos.s3.protection.session_rights import ASSUME_ROLE, trust_policy
 
 CHECKS_MAX: Final = 2000  # rights in one request

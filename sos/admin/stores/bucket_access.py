@@ -14,7 +14,7 @@ from sos.admin.stores.object_acls import THOROUGH_ROWS, search_object_acls
 from sos.admin.stores.rights import listed_principal
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.text.times import format_time
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord, AccountId, ObjectRecord
 from sos.catalog.schema.security.identities import (
     AnyRecord,
@@ -25,8 +25,13 @@ from sos.catalog.schema.security.identities import (
 )
 from sos.catalog.schema.security.signers import NO_KEY
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.views import View
-from sos.s3.access.holders import (
+from sos.catalog.store.reading.views import View
+from sos.s3.access.permissions import BucketRules
+from sos.s3.access.policy.context import context_of_time
+from sos.s3.access.policy.model import Policy, merge_policies
+from sos.s3.access.principals.principal import Principal, principal_of
+from sos.s3.access.principals.stored_principals import as_person, managed_policies
+from sos.s3.access.reports.holders import (
     Holder,
     IdentityHolder,
     KeyHolder,
@@ -34,14 +39,9 @@ from sos.s3.access.holders import (
     holders_in,
     record_page,
 )
-from sos.s3.access.permissions import BucketRules
-from sos.s3.access.policy.context import context_of_time
-from sos.s3.access.policy.model import Policy, merge_policies
-from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.rights import RightsSummary, can_grant_rights
-from sos.s3.access.rules_index import without_public_reads
-from sos.s3.access.sign_on_groups import EVERYONE
-from sos.s3.access.stored_principals import as_person, managed_policies
+from sos.s3.access.reports.rights import RightsSummary, can_grant_rights
+from sos.s3.access.reports.rules_index import without_public_reads
+from sos.s3.access.reports.sign_on_groups import EVERYONE
 from sos.s3.auth.caller import unlimited_key
 
 _PAGE_RECORDS: Final = 200

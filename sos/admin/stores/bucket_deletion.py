@@ -14,9 +14,9 @@ from sos.base.timing.clock import Clock
 from sos.catalog.rules.history.leased_snapshots import has_own_history, leases_of
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.website_pin import website_of
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.rules.task_state import pinned_snapshots
 from sos.catalog.rules.trusted_time import enforced_lock
-from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.buckets.object_lock import is_locked
 from sos.catalog.schema.buckets.website import SetWebsite
 from sos.catalog.schema.commands import Command, DeleteBucket, DeleteEntry, DeleteObjects
@@ -26,7 +26,7 @@ from sos.catalog.schema.results import DeletedMany, Rejection, VersionPosition
 from sos.catalog.schema.snapshots.bucket_tasks import SetSnapshotSchedule
 from sos.catalog.schema.snapshots.history import DeleteSnapshot, SetHistoryWindow
 from sos.catalog.schema.tables import SCHEDULES
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.time.trusted_clock import TrustedClock
 from sos.service.feed.waiting_events import keeping_events
 

@@ -12,11 +12,11 @@ from sos.base.names.bucket_names import is_bucket_name
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.schema.model import BucketRecord
 from sos.s3.access.administration import Login, bucket_denial
-from sos.s3.access.rules_cache import RulesCache, read_rules
+from sos.s3.access.buckets.rules_cache import RulesCache, read_rules
 from sos.shared.mirrors import ALL_BUCKETS
 
 if TYPE_CHECKING:
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.cluster.local_member import LocalMember
     from sos.s3.access.permissions import BucketRules
 

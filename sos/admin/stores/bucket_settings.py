@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from sos.admin.bucket_text import describe_actions, describe_scope, settings_in
 from sos.admin.operations.buckets import BucketRow, SettingRow
 from sos.base.text.durations import format_duration
-from sos.catalog.rules.encryption_default import blocks_customer_keys
+from sos.catalog.rules.buckets.encryption_default import blocks_customer_keys
+from sos.catalog.rules.buckets.lifecycle import must_wait
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.rules.history.website_pin import pinned_snapshot
-from sos.catalog.rules.lifecycle import must_wait
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS, Aspect
 from sos.catalog.schema.buckets.lifecycle import unpack_rules
 from sos.catalog.schema.buckets.object_lock import unpack_retention
@@ -20,13 +20,13 @@ from sos.catalog.schema.buckets.website import unpack_website
 from sos.catalog.schema.feed.notifications import unpack_notifications
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import SCHEDULES
-from sos.catalog.store.views import View
-from sos.s3.access.acl import grants_of
+from sos.catalog.store.reading.views import View
 from sos.s3.access.administration import Login, bucket_denial
-from sos.s3.access.bucket_settings import BLOCK_FLAGS
+from sos.s3.access.buckets.acl import grants_of
+from sos.s3.access.buckets.bucket_settings import BLOCK_FLAGS
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.model import Effect
-from sos.s3.access.rules_cache import read_rules
 from sos.s3.documents.cors import unpack_cors
 from sos.s3.documents.tagging import unpack_tags
 from sos.s3.protection.comparison import unconfirmed_names

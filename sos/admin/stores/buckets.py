@@ -27,14 +27,14 @@ from sos.base.errors import Conflict, FeatureNotEnabled, Unavailable
 from sos.base.names.bucket_names import check_bucket_name
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.timing.clock import Clock
-from sos.catalog.rules.encryption_default import (
+from sos.catalog.rules.buckets.encryption_default import (
     bucket_encryption,
     default_scope,
     has_cluster_default,
 )
+from sos.catalog.rules.buckets.lifecycle import has_only_idle_pauses, pause_scope
 from sos.catalog.rules.feed.feed_state import feed_setting, has_notifications, retention_s
-from sos.catalog.rules.lifecycle import has_only_idle_pauses, pause_scope
-from sos.catalog.rules.versions import has_lock
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.commands import (
     AbortUpload,
     CreateBucket,
@@ -48,18 +48,18 @@ from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.encryption_default import DEFAULT_WAIT_S
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.changes import event_times_ms
-from sos.catalog.store.views import View
+from sos.catalog.store.listing.changes import event_times_ms
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.remote_mirrors import remote_mirrors
-from sos.s3.access import publishing
 from sos.s3.access.administration import Login
-from sos.s3.access.bucket_settings import block_of
-from sos.s3.access.exposure import exposure_of
+from sos.s3.access.buckets import publishing
+from sos.s3.access.buckets.bucket_settings import block_of
+from sos.s3.access.buckets.public_read import PublicAccess, public_access
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import context_of_time
-from sos.s3.access.public_read import PublicAccess, public_access
-from sos.s3.access.rules_cache import read_rules
+from sos.s3.access.reports.exposure import exposure_of
 from sos.s3.documents.create_bucket import new_bucket_settings
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import has_same_statements, unconfirmed_names

@@ -9,7 +9,7 @@ from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import AccessKeyId, AccountId, BucketRecord
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.schema.security.signers import operator_id
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 
 

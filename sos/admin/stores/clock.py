@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from sos.admin.operations.members import ClockAcceptance, ClockDecision
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, Unavailable
+from sos.catalog.rules.buckets.lifecycle import is_expired
 from sos.catalog.rules.history.leased_snapshots import expired_snapshots
 from sos.catalog.rules.history.schedules import surplus_snapshots
 from sos.catalog.rules.history.trimming import expired_marks
-from sos.catalog.rules.lifecycle import is_expired
+from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.rules.trusted_time import assuming, enforced_lock
-from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.buckets.object_lock import is_retained
 from sos.catalog.schema.commands import DueVersion

@@ -8,11 +8,11 @@ from typing import Final
 from sos.admin.stores.keys import PAGE_ROWS
 from sos.base.reporting.log_text import printable
 from sos.base.timing.clock import SystemClock
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.tables import CONVERSIONS
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.config.drive_paths import CONVERSION_LOSSES
 from sos.config.model import OverlookedAuthority

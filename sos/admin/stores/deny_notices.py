@@ -7,7 +7,7 @@ from typing import Final
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.iam.directory import RecordChange
 from sos.s3.protection.lapsed_denies import lapsed_denies
 

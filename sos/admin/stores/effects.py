@@ -35,18 +35,18 @@ from sos.base.names.prefix_advice import prefix_advice
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.catalog.schema.security.signers import NO_KEY
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.iam.directory import RecordChange
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.decisions import Decision
-from sos.s3.access.effects import ABILITIES, EffectCheck, Right
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.policy.patterns import WILDCARD, Pattern
-from sos.s3.access.prediction import Target
-from sos.s3.access.rights import RightsSummary
-from sos.s3.access.rules_cache import read_rules
-from sos.s3.access.rules_index import RulesIndex
+from sos.s3.access.reports.effects import ABILITIES, EffectCheck, Right
+from sos.s3.access.reports.prediction import Target
+from sos.s3.access.reports.rights import RightsSummary
+from sos.s3.access.reports.rules_index import RulesIndex
 from sos.s3.auth.caller import unlimited_key
 
 _NOTICES_MAX: Final = 10

@@ -13,11 +13,15 @@ from typing import Final
 from sos.base.names.kms_key import KmsKey
 from sos.base.reporting.log_text import printable
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.rules.stored_policies import StoredPolicy, bucket_policies, identity_policies
+from sos.catalog.rules.security.stored_policies import (
+    StoredPolicy,
+    bucket_policies,
+    identity_policies,
+)
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import MirrorAccess
 from sos.catalog.schema.model import account_number
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
 from sos.s3.access.policy.model import PolicyKind

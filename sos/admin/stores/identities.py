@@ -23,12 +23,12 @@ from sos.base.reporting.telemetry import log
 from sos.base.text.validation import readable
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.feed.webhooks import webhook_names
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.results import Result
 from sos.catalog.schema.security.identities import IdentityKind
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.iam.actions import ACTIONS
 from sos.iam.actors import Operator, SignedCaller
@@ -37,9 +37,9 @@ from sos.iam.directory import Directory, RecordChange, is_existing_name
 from sos.iam.issuer_check import IssuerCheck
 from sos.iam.own_keys import own_denials, own_step
 from sos.s3.access.administration import Login
-from sos.s3.access.explain import Explanation, explain
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.policy.context import global_keys
-from sos.s3.access.rules_cache import read_rules
+from sos.s3.access.reports.explain import Explanation, explain
 from sos.s3.auth.callers import Callers
 from sos.s3.errors import S3Error
 from sos.shared.iam_results import IssuerFinding

@@ -10,7 +10,7 @@ from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.level_adoption import await_first_level
 from sos.base.values import value
-from sos.catalog.rules.access_keys import recorded_creator
+from sos.catalog.rules.security.access_keys import recorded_creator
 from sos.catalog.schema.commands import (
     CreateAccessKey,
     CreateAccount,
@@ -28,7 +28,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.schema.security.identity_tables import IDENTITIES
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.local_member import LocalMember
 from sos.cluster.root_key_sync import RootKeySync

@@ -24,12 +24,12 @@ from sos.base.errors import Conflict, NotFound, Refusal
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.admin_actions import Admin
 from sos.base.timing.clock import Clock, IdSource
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccountId, BucketRecord
 from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.catalog.schema.tables import ACCOUNTS
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.iam.oidc.grants import granted_policies
 from sos.iam.oidc.issuers import Issuer
@@ -37,12 +37,12 @@ from sos.iam.oidc.tokens import TokenRefused
 from sos.iam.sessions import SessionIssuer
 from sos.s3.access.administration import Login, admin_denials, may_see_other_accounts
 from sos.s3.access.bucket_listing import BucketListing
+from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy.context import Sender, context_of_connection, context_of_stand_in
-from sos.s3.access.prediction import OPERATIONS, Predictor, Target
-from sos.s3.access.rules_cache import RulesCache
-from sos.s3.access.sign_on_groups import mapped_policies
-from sos.s3.access.stored_principals import administrator_context
+from sos.s3.access.principals.stored_principals import administrator_context
+from sos.s3.access.reports.prediction import OPERATIONS, Predictor, Target
+from sos.s3.access.reports.sign_on_groups import mapped_policies
 from sos.s3.auth.caller import Caller
 from sos.s3.auth.callers import Callers
 from sos.s3.auth.session_endings import last_ended_ms

@@ -13,7 +13,7 @@ from sos.catalog.schema.mirroring.mirrors import Handover, MirrorRecord, SourceS
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.mirror import protection
 from sos.mirror.overlap import with_overlap
 from sos.mirror.present_rights import Fetched, age_difference

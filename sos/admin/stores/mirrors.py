@@ -38,7 +38,7 @@ from sos.catalog.schema.mirroring.mirrors import (
     ReportMirror,
 )
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import mirror_status
 from sos.cluster.monitors.remote_mirrors import remote_mirrors

@@ -6,10 +6,10 @@ from typing import Final
 
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.store.environment import Transaction
-from sos.catalog.store.list_acls import AclPage, AclPosition, list_acls, list_upload_acls
-from sos.catalog.store.views import ViewSource
-from sos.s3.access.exposure import ObjectAcls
+from sos.catalog.store.listing.list_acls import AclPage, AclPosition, list_acls, list_upload_acls
+from sos.catalog.store.reading.views import ViewSource
 from sos.s3.access.permissions import BucketRules
+from sos.s3.access.reports.exposure import ObjectAcls
 
 # The versions that a search examines: in a report on one bucket's access, and in any other.
 THOROUGH_ROWS: Final = 200_000

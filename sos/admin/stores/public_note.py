@@ -10,12 +10,12 @@ from typing import Final
 
 from sos.admin.stores.object_acls import QUICK_ROWS, search_object_acls
 from sos.catalog.schema.model import NOBODY
-from sos.catalog.store.views import ViewSource
-from sos.s3.access.exposure import ExposureKind, ObjectAcls, exposure_of, public_abilities
+from sos.catalog.store.reading.views import ViewSource
+from sos.s3.access.buckets.public_read import public_access
 from sos.s3.access.policy.context import context_of_time
-from sos.s3.access.principal import principal_of
-from sos.s3.access.public_read import public_access
-from sos.s3.access.rules_index import IndexEntry, RulesIndex
+from sos.s3.access.principals.principal import principal_of
+from sos.s3.access.reports.exposure import ExposureKind, ObjectAcls, exposure_of, public_abilities
+from sos.s3.access.reports.rules_index import IndexEntry, RulesIndex
 
 _NAMES_MAX: Final = 20
 _READ: Final = "read what is public"

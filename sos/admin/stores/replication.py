@@ -12,7 +12,7 @@ from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.features import LEVEL, LEVEL_ENCODED_BODIES, LEVEL_ERASURE
 from sos.blob.erasure.codec import CodecMissing, load_library
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
@@ -24,7 +24,7 @@ from sos.catalog.schema.replicas.placement import (
     SetRetiring,
 )
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.health.conversion import Conversion, EncodedSpace
 from sos.cluster.local_member import LocalMember
 from sos.cluster.reporting.status import leader_rows

@@ -8,19 +8,19 @@ from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject
 from sos.admin.operations.identities import RightsByName
 from sos.admin.stores.keys import account_name
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyRecord, AccountId
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.signers import NO_KEY
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.views import View
-from sos.s3.access import stored_principals
+from sos.catalog.store.reading.views import View
 from sos.s3.access.bucket_listing import BucketListing
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.policy.context import context_of_time
-from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.rights import RightsSummary
-from sos.s3.access.rules_cache import read_rules
-from sos.s3.access.rules_index import IndexEntry, RulesIndex, index_entry
+from sos.s3.access.principals import stored_principals
+from sos.s3.access.principals.principal import Principal, principal_of
+from sos.s3.access.reports.rights import RightsSummary
+from sos.s3.access.reports.rules_index import IndexEntry, RulesIndex, index_entry
 from sos.s3.auth.caller import unlimited_key
 
 _STEPS_PER_PAUSE: Final = 4

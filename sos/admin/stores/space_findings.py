@@ -9,7 +9,7 @@ from sos.base.limits import MIB
 from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes
 from sos.catalog.schema.model import BucketRecord
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.status.doctor.findings import Finding, Severity
 from sos.status.doctor.runbooks import Runbook
 from sos.status.status_types import MemberStatus

@@ -9,7 +9,7 @@ from sos.catalog.rules.task_state import find_task
 from sos.catalog.schema.model import ANONYMOUS
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, CancelTask, TaskKind
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.status.status_types import Pending
 

@@ -25,7 +25,7 @@ from sos.catalog.schema.feed.webhooks import (
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import WEBHOOKS
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.net.queue_libraries import LIBRARIES, brokers_without_library
 from sos.net.queue_urls import broker_of, delivery_warning

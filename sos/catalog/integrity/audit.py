@@ -33,8 +33,8 @@ from sos.catalog.schema.tables import (
     UPLOAD_PART_BYTES,
 )
 from sos.catalog.store.environment import Transaction
-from sos.catalog.store.row_reader import RowReader
-from sos.catalog.store.seek import check_row
+from sos.catalog.store.reading.row_reader import RowReader
+from sos.catalog.store.reading.seek import check_row
 
 _PROGRESS_ROWS: Final = 5000
 _ID: Final = struct.Struct(">QQ")

@@ -5,7 +5,7 @@ from contextlib import suppress
 from sos.base.errors import Corruption
 from sos.catalog.schema.model import BlobRecord
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, ENCODABLE_BLOBS, Encodable
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 
 
 class ErasureAudit:

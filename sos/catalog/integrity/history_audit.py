@@ -19,7 +19,7 @@ from sos.catalog.schema.snapshots.history_tables import (
     SNAPSHOTS,
 )
 from sos.catalog.schema.tables import RUNNING_TASKS
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.shared.mirrors import ALL_BUCKETS
 
 _MIRROR_TABLES: Final = (MIRRORS.prefix, LEFTOVERS.prefix)

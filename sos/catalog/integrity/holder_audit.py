@@ -15,7 +15,7 @@ from sos.catalog.schema.replicas.holder_sets import (
     set_key,
 )
 from sos.catalog.store.environment import Transaction
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.shared.redundancy import Scheme
 
 HOLDER_TABLES: Final = frozenset({HOLDER_INDEX.prefix, HOLDER_SETS.prefix, BLOBS_BY_HOLDERS})

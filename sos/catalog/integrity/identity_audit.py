@@ -12,7 +12,7 @@ from sos.catalog.schema.security.identity_tables import (
     index_keys,
 )
 from sos.catalog.schema.tables import TABLES_BY_PREFIX
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 
 IDENTITY_TABLES: Final = {IDENTITY_INDEX.prefix, *(table.prefix for table in TABLE_OF.values())}
 

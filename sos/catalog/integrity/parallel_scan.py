@@ -18,7 +18,7 @@ from sos.catalog.integrity.free_pages import LargeRow, Leaf, checked_content
 from sos.catalog.schema.keys import STATE_KEY
 from sos.catalog.schema.records import SUM_MODULUS, record_hash
 from sos.catalog.store.environment import checked_copy
-from sos.catalog.store.scans import sum_if_sealed
+from sos.catalog.store.reading.scans import sum_if_sealed
 from sos.host.process.child import die_with_parent
 
 assert sys.platform == "linux"

@@ -54,8 +54,8 @@ from sos.catalog.store.environment import (
     read_pointer,
 )
 from sos.catalog.store.reader import CatalogReader
-from sos.catalog.store.seek import is_inline_body
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.seek import is_inline_body
+from sos.catalog.store.reading.views import View
 from sos.host.cpu.cpu_count import usable_cpus
 from sos.host.cpu.scheduling import lower_priority
 from sos.host.filesystem import lookup

@@ -31,7 +31,6 @@ from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecor
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.schema.results import CatalogRepairResult
 from sos.catalog.schema.security.encryption import body_size
-from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.catalog_store import check_format
 from sos.catalog.store.environment import (
     DATA_FILE,
@@ -49,9 +48,10 @@ from sos.catalog.store.environment import (
     translate_error,
     used_bytes,
 )
-from sos.catalog.store.seek import rows_of
-from sos.catalog.store.views import View
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.seek import rows_of
+from sos.catalog.store.reading.views import View
+from sos.catalog.store.writing.blob_writer import BlobRowWriter
+from sos.catalog.store.writing.writer import RowWriter
 
 _ROWS: Final = 10_000  # The rows per transaction, which take up to 160 MB.
 _PROGRESS_ROWS: Final = 200_000

@@ -5,32 +5,12 @@ value. Every node decides the same command at the same position against the same
 node writes the same rows. An exception from a rule means a broken invariant, and the process stops
 so that replicas cannot diverge.
 
-Read ``view`` first: it defines what a rule can read and write. Then read ``object``.
+Read ``view`` first: it defines what a rule can read and write. Then read ``objects``.
 """
 
 # Importing a module registers its rules.
-from sos.catalog.rules import (  # noqa: F401
-    access_keys,
-    backups,
-    blob,
-    bucket,
-    drops,
-    encryption_default,
-    erasure,
-    identities,
-    imports,
-    invocation,
-    lifecycle,
-    master_keys,
-    multipart,
-    node_tls,
-    numbering,
-    object,  # noqa: A004
-    placement,
-    quota,
-    transaction,
-    trusted_time,
-)
+from sos.catalog.rules import numbering, trusted_time  # noqa: F401
+from sos.catalog.rules.buckets import bucket, encryption_default, lifecycle, quota  # noqa: F401
 from sos.catalog.rules.feed import changes, deliveries, webhooks  # noqa: F401
 from sos.catalog.rules.history import (  # noqa: F401
     mirror_leases,
@@ -41,7 +21,10 @@ from sos.catalog.rules.history import (  # noqa: F401
     wrong_marks,
 )
 from sos.catalog.rules.mirror import management, rounds, staging  # noqa: F401
+from sos.catalog.rules.objects import imports, invocation, multipart, object, transaction  # noqa: A004, F401
 from sos.catalog.rules.registry import RULES, decide, rule_for
+from sos.catalog.rules.replicas import backups, blob, drops, erasure, placement  # noqa: F401
+from sos.catalog.rules.security import access_keys, identities, master_keys, node_tls  # noqa: F401
 from sos.catalog.rules.view import CatalogView, Decision
 from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import Position, RaiseLevel

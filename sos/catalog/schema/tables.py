@@ -118,7 +118,7 @@ class PartBytes:
     size_bytes: int
 
 
-# The counters of ``sos.catalog.store.part_counter``, by upload id and by bucket id.
+# The counters of ``sos.catalog.store.writing.part_counter``, by upload id and by bucket id.
 UPLOAD_PART_BYTES: Final[Table[UploadId, PartBytes]] = declare_table(
     0x68, "upload_part_bytes", PartBytes, lives.UPLOADS, secret=None, tag=76, key=bytes
 )

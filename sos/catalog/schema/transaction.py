@@ -113,7 +113,7 @@ class UndoKey:
     """Return ``key`` to its state before ``change``, which must be its last change.
 
     - ``replaced`` must hold for the version below the current one, unless the history window has
-      the change (see ``rules.undo``).
+      the change (see ``rules.objects.undo``).
     - ``seen`` is the earlier object on which the operation was authorized.
     - With ``removes_marker``, a deletion is undone by removing its delete marker. Otherwise the
       earlier object becomes a new version, like the destination of a ``CopyKey``.

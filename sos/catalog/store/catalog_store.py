@@ -29,8 +29,6 @@ from sos.catalog.schema import records
 from sos.catalog.schema.model import FormationRecord
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import MemberList, SnapshotInfo
-from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION, Batch, Entry
-from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.checkpoints import UNSYNCED_BYTES_MAX, Checkpoints, roll_back
 from sos.catalog.store.environment import (
     COMPACTED_FILE,
@@ -64,8 +62,10 @@ from sos.catalog.store.environment import (
     write_pointer,
 )
 from sos.catalog.store.idle_readers import IdleReaders
-from sos.catalog.store.views import View, open_view
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.views import View, open_view
+from sos.catalog.store.writing.apply import CHAIN_BYTES, FORMAT_VERSION, Batch, Entry
+from sos.catalog.store.writing.blob_writer import BlobRowWriter
+from sos.catalog.store.writing.writer import RowWriter
 from sos.host.filesystem import files, lookup
 from sos.host.filesystem.anchor import anchored, ensure_directory, overwrite, remove_file
 from sos.host.storage.io_errors import raising_disk_full

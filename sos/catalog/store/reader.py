@@ -29,7 +29,7 @@ from sos.catalog.store.environment import (
     translate_error,
 )
 from sos.catalog.store.idle_readers import IdleReaders
-from sos.catalog.store.views import View, open_view
+from sos.catalog.store.reading.views import View, open_view
 
 _REOPENS_MAX = 10
 

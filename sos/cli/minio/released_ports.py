@@ -19,7 +19,7 @@ from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.tools.movers.conversion.request import Request
 from sos.tools.movers.conversion.start import Route
 from sos.tools.movers.conversion.watch import may_be_running
-from sos.tools.movers.importer.local_store import drives_in, minio_processes
+from sos.tools.movers.importer.sources.local_store import drives_in, minio_processes
 
 
 def is_released(request: Request, route: Route, port: int) -> bool:

@@ -30,12 +30,12 @@ from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.import_report import print_json, print_text
 from sos.config.drive_paths import expand_paths
 from sos.net.address import Address
-from sos.tools.movers.importer.local_store import open_directories, open_folder
 from sos.tools.movers.importer.options import REPLACEABLE, Options
 from sos.tools.movers.importer.report import Report
 from sos.tools.movers.importer.run import run_import
-from sos.tools.movers.importer.s3_store import open_endpoint
-from sos.tools.movers.importer.source import SourceStore
+from sos.tools.movers.importer.sources.local_store import open_directories, open_folder
+from sos.tools.movers.importer.sources.s3_store import open_endpoint
+from sos.tools.movers.importer.sources.source import SourceStore
 from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_settings import settings_from_environment
 

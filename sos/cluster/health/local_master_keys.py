@@ -4,7 +4,7 @@ from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.views import ViewSource
+from sos.catalog.store.reading.views import ViewSource
 from sos.config.master_key import MasterKeys
 
 

@@ -14,7 +14,7 @@ from sos.catalog.schema.commands import AdoptMasterKey
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.wrapped_keys import next_batch
+from sos.catalog.store.writing.wrapped_keys import next_batch
 from sos.cluster.local_member import LocalMember
 from sos.cluster.master_keys.command_runs import KeyCommandRuns
 from sos.cluster.master_keys.status import member_keys

@@ -15,10 +15,10 @@ from sos.base.names.roles import Role
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.catalog.census import Census
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.rebalancing import current_pass, has_passes
+from sos.catalog.store.reading.rebalancing import current_pass, has_passes
 from sos.cluster.membership import promotion
 from sos.cluster.membership.addresses import follow, misplaced
 from sos.cluster.membership.discovery import PeerDiscovery

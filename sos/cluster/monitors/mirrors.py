@@ -10,7 +10,7 @@ from sos.base.timing.clock import Clock
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord
 from sos.catalog.schema.snapshots.history_tables import MIRROR_LEASES
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.monitors.remote_mirrors import by_cluster, remote_mirrors
 from sos.shared.mirrors import ALL_BUCKETS
 from sos.status.mirror_types import LAG_S_MAX, MirrorStatus, RemoteMirror

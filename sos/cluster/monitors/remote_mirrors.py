@@ -14,7 +14,7 @@ from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import AccessKeyId, BucketRecord
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
 from sos.catalog.schema.security.signers import shown_key
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.lookups import CALLER_PREFIX, managed_key_id
 from sos.service.mirror.messages import WAIT_S_MAX
 from sos.shared.mirrors import RENEWAL_S_MAX

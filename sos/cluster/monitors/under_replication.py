@@ -13,7 +13,7 @@ from typing import Final
 from sos.base.names.node_id import name_of
 from sos.base.timing.clock import Clock
 from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.store.catalog_store import CatalogStore

@@ -11,13 +11,13 @@ from sos.catalog.rules.feed.deliveries import ended_totals
 from sos.catalog.rules.feed.feed_state import has_notifications
 from sos.catalog.schema.feed.webhooks import BucketDeliveries, Delivery, WebhookRecord
 from sos.catalog.schema.tables import WEBHOOK_NAMES, WEBHOOKS
-from sos.catalog.store.changes import (
+from sos.catalog.store.listing.changes import (
     events_after,
     events_of_period,
     list_deliveries,
     oldest_position,
 )
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.net.queue_urls import broker_of
 from sos.status.status_types import WebhookStatus
 

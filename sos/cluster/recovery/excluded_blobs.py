@@ -9,13 +9,13 @@ from typing import NamedTuple
 
 from sos.base.packing import PackingError
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import Command, ReportHolders, blob_bodies
 from sos.catalog.schema.model import BlobBody, BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.drops import DropReplicas
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.shared.redundancy import Scheme
 
 

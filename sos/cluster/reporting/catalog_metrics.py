@@ -13,8 +13,8 @@ from sos.catalog.rules.feed.feed_state import feed_setting, recording_bucket, re
 from sos.catalog.rules.task_state import running_tasks
 from sos.catalog.schema.backups import BackupState, CompletedBackup
 from sos.catalog.schema.results import BucketUsage
-from sos.catalog.store.changes import event_times_ms, feeds_from
-from sos.catalog.store.views import View
+from sos.catalog.store.listing.changes import event_times_ms, feeds_from
+from sos.catalog.store.reading.views import View
 from sos.cluster.health.local_master_keys import LocalMasterKeys
 
 BUCKETS_EXPORTED_MAX: Final = 100

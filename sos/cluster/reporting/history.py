@@ -5,7 +5,7 @@ from typing import Final
 
 from sos.catalog.rules.history.reads import histories, owning_bucket
 from sos.catalog.rules.task_state import running_tasks
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.status.status_types import HistoryStatus, TaskStatus
 
 _BUCKETS_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.

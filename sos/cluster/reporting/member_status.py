@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from sos.base.disk_health import DiskClass, classify, spin_up_s
 from sos.base.names.roles import Role
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy
 from sos.catalog.schema.results import Counters

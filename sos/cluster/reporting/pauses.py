@@ -2,11 +2,11 @@
 
 from typing import Final, NamedTuple
 
+from sos.catalog.rules.buckets.lifecycle import is_idle_pause
 from sos.catalog.rules.history.schedules import expires_history
-from sos.catalog.rules.lifecycle import is_idle_pause
 from sos.catalog.schema.backups import LifecyclePause
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 
 _BUCKETS_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
 

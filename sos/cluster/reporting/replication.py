@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.cluster.local_member import LocalMember
 from sos.shared.redundancy import write_quorum

@@ -11,7 +11,7 @@ from sos.base.limits import LOST_BLOBS_LISTED_MAX
 from sos.base.names.node_id import name_of
 from sos.base.reporting.status_warnings import StatusWarning, WarningCode, coded
 from sos.base.text.advice import OTHER_DRIVES_ADVICE, OTHER_REPLICAS_ADVICE
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.backups import CompletedBackup
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.tables import RETIREMENTS

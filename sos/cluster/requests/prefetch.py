@@ -18,7 +18,7 @@ from typing import Final, cast
 
 from sos.base.limits import PARTS_RELEASED_MAX
 from sos.catalog.rules import decide
-from sos.catalog.rules.blob import References
+from sos.catalog.rules.replicas.blob import References
 from sos.catalog.rules.view import DeleteRow, PutRow, ReleaseParts
 from sos.catalog.schema import keys
 from sos.catalog.schema.bulk_commands import bulk_candidates
@@ -27,7 +27,7 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.model import UploadId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import Transaction
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.raft.steps import RunningStep, Worker
 
 _QUEUED_ENTRIES_MAX: Final = 16

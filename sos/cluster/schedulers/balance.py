@@ -16,11 +16,11 @@ from sos.base.limits import MIB
 from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
-from sos.catalog.rules.erasure import encoding_room
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.erasure import encoding_room
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy, SetNodeOut
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.cluster.schedulers.resync import MemberView, Plan, ResyncScheduler
 from sos.cluster.schedulers.transfer_rate import RecentRate

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from sos.catalog.schema.commands import RaiseGcWatermark
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.schedulers.steps import StepWork
 from sos.status.status_types import Pending
 

@@ -27,8 +27,8 @@ from sos.catalog.schema.feed.changes import (
 )
 from sos.catalog.schema.results import Done, Result
 from sos.catalog.schema.trusted_time import TOLERANCE_MS
-from sos.catalog.store.changes import events_after, events_of_period, feeds_from
-from sos.catalog.store.views import View
+from sos.catalog.store.listing.changes import events_after, events_of_period, feeds_from
+from sos.catalog.store.reading.views import View
 from sos.cluster.schedulers.steps import StepWork
 from sos.cluster.time.trusted_clock import ClusterTime
 from sos.status.status_types import Pending

@@ -12,8 +12,8 @@ from sos.catalog.rules.history.reads import histories, owning_bucket
 from sos.catalog.rules.history.schedules import is_due
 from sos.catalog.rules.history.trimming import needs_trim
 from sos.catalog.rules.history.wrong_marks import has_future_marks
+from sos.catalog.rules.objects.versions import default_retention
 from sos.catalog.rules.task_state import running_tasks
-from sos.catalog.rules.versions import default_retention
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.mirroring.mirror_leases import EndMirrorLeases
 from sos.catalog.schema.mirroring.mirror_tables import LEFTOVERS
@@ -23,7 +23,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, RunSchedule
 from sos.catalog.schema.snapshots.history import HistoryOwner, RepairMarks, TrimHistory
 from sos.catalog.schema.snapshots.history_tables import TRIM_RANGES
 from sos.catalog.schema.tables import SCHEDULES
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.schedulers.steps import StepWork
 from sos.cluster.time.trusted_clock import ClusterTime
 from sos.status.status_types import Pending

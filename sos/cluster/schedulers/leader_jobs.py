@@ -6,7 +6,7 @@ from typing import Any, Final
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.base.values import value
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.config.model import Config
 from sos.link.jobs import Job, JobFailed

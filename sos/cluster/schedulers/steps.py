@@ -8,7 +8,7 @@ from sos.base.reporting.telemetry import log
 from sos.base.values import value
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.results import Result
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.time.trusted_clock import ClusterTime
 from sos.status.status_types import Pending
 

@@ -14,7 +14,7 @@ from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.tables import TRUSTED_TIME
 from sos.catalog.schema.trusted_time import RECORD_AGE_MS_MAX, TOLERANCE_MS, RecordTime, TrustedTime
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.time import jumps
 from sos.shared.lifecycle_rule import DAY_MS
 

@@ -13,8 +13,8 @@ from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists
 from sos.iam.scope import Scope, noun
 from sos.iam.tags import shown_tags, with_tags, without_tags
-from sos.s3.access.group_lockout import without_lockout, without_stale_lockout
 from sos.s3.access.policy.binding import shown_policy
+from sos.s3.access.principals.group_lockout import without_lockout, without_stale_lockout
 from sos.shared.iam_results import Description, Identity, NamedDocument
 from sos.shared.iam_shapes import (
     Name,

@@ -8,7 +8,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.base.text.validation import text_form
-from sos.catalog.rules.access_keys import recorded_creator
+from sos.catalog.rules.security.access_keys import recorded_creator
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.iam.access_levels import Access, Names, requested_policy
@@ -16,8 +16,8 @@ from sos.iam.declaration import USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, LimitExceeded, NoSuchEntity
 from sos.iam.scope import Scope
 from sos.s3.access.policy.model import Effect
-from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.stored_principals import as_user
+from sos.s3.access.principals.principal import Principal, principal_of
+from sos.s3.access.principals.stored_principals import as_user
 from sos.shared.iam_results import AccessKey
 from sos.shared.iam_shapes import Name, Page, Paging, Single, Text, date_of, single
 

@@ -23,9 +23,9 @@ from sos.iam.actions import attachments, groups, identities, keys, policies
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput, NoSuchEntity
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
-from sos.s3.access.group_lockout import with_lockout
 from sos.s3.access.policy.parser import load_policy_json
 from sos.s3.access.policy.text import in_minio_dialect
+from sos.s3.access.principals.group_lockout import with_lockout
 from sos.shared.iam_shapes import Name, PolicyName, Text
 
 

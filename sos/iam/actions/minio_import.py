@@ -7,7 +7,7 @@ In a dry run, the policies, groups and user that an entry refers to need not exi
 
 from dataclasses import replace
 
-from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.catalog.schema.security.identity_tables import DELETED_HOLDERS, holder_digest
@@ -16,10 +16,10 @@ from sos.iam.actions import groups, identities, keys, minio
 from sos.iam.declaration import GROUP, USER, On, action
 from sos.iam.errors import EntityAlreadyExists, InvalidInput
 from sos.iam.scope import BUILTIN_RECORDS, Scope, policy_errors
-from sos.s3.access.group_lockout import has_lockout, is_locked_out, without_lockout
 from sos.s3.access.policy.containment import allows_no_more, rows_of
 from sos.s3.access.policy.references import Row
 from sos.s3.access.policy.text import in_minio_dialect, is_same_policy
+from sos.s3.access.principals.group_lockout import has_lockout, is_locked_out, without_lockout
 from sos.shared.iam_shapes import Name, PolicyName, Shape, Text
 
 

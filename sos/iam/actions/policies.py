@@ -14,7 +14,7 @@ from sos.iam.declaration import GROUP, ROLE, USER, On, action
 from sos.iam.errors import DeleteConflict, EntityAlreadyExists, LimitExceeded, NoSuchEntity
 from sos.iam.scope import BUILTIN_RECORDS, Scope, noun
 from sos.iam.tags import shown_tags, with_tags, without_tags
-from sos.s3.access.sign_on_groups import people_with_policy
+from sos.s3.access.reports.sign_on_groups import people_with_policy
 from sos.shared.iam_results import Holder, Policy, Version
 from sos.shared.iam_shapes import (
     Arn,

@@ -15,7 +15,12 @@ from sos.iam.former_grants import record_former_grants
 from sos.iam.oidc.issuers import Issuer, check_issuer
 from sos.iam.scope import Scope
 from sos.iam.tags import shown_tags, with_tags, without_tags
-from sos.s3.access.sign_on_groups import POLICIES_MAX, describe_rights, policies_for, policy_names
+from sos.s3.access.reports.sign_on_groups import (
+    POLICIES_MAX,
+    describe_rights,
+    policies_for,
+    policy_names,
+)
 from sos.shared.iam_results import Grant, MappingEffect, NewProvider, Options, Provider, SignIn
 from sos.shared.iam_shapes import (
     Arn,

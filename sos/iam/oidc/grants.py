@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from typing import Final
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import ProviderRecord
 from sos.iam.oidc.tokens import TokenRefused, WebIdentity
-from sos.s3.access.sign_on_groups import POLICIES_MAX, policies_for
+from sos.s3.access.reports.sign_on_groups import POLICIES_MAX, policies_for
 
 _CLAIM_VALUES_MAX: Final = 1000  # The core looks up each one.
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.condition_keys import DURATION
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.iam.errors import MalformedPolicyDocument, ValidationError, excerpt
@@ -28,8 +28,8 @@ from sos.s3.access.policy.model import Policy, PolicyKind, merge_policies
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.text import in_minio_dialect
 from sos.s3.access.policy.trust import TAG_SESSION, WEB_IDENTITY_ACTION
-from sos.s3.access.principal import principal_of
-from sos.s3.access.stored_principals import as_role
+from sos.s3.access.principals.principal import principal_of
+from sos.s3.access.principals.stored_principals import as_role
 from sos.s3.auth.session_endings import last_ended_ms
 from sos.s3.auth.session_token import SessionClaims, SessionKind
 from sos.s3.errors import AccessDenied, MalformedPolicy, PolicyTooLarge
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.model import AccountId
     from sos.catalog.schema.security.identities import IdentityRecord, ProviderRecord
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.iam.oidc.tokens import WebIdentity
     from sos.iam.sts.messages import AssumeRole, AssumeRoleWithWebIdentity, SessionRequest
     from sos.s3.auth.caller import Caller

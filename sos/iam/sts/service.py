@@ -4,13 +4,13 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from sos.base.reporting.telemetry import log
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.iam.oidc.issuers import Issuer, IssuerUnavailable
 from sos.iam.oidc.tokens import TokenExpired, TokenRefused, parse_token, verify
 from sos.iam.query.api import Call, Handler
 from sos.iam.sts import messages
 from sos.iam.sts.rules import SessionRules
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals.principal import principal_of
 from sos.s3.auth.session_token import TokenTooLarge
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.security.identities import ProviderRecord
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.iam.oidc.issuers import Issuers
     from sos.iam.oidc.tokens import WebIdentity
     from sos.iam.sessions import SessionIssuer

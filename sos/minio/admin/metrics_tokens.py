@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from sos.base.timing.clock import Clock
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.iam.directory import Directory
     from sos.iam.oidc.tokens import UnverifiedToken
     from sos.s3.auth.caller import Caller

@@ -19,7 +19,7 @@ from sos.minio.admin import errors
 from sos.minio.admin.policies import shown_document
 from sos.minio.admin.routes import own_name, require, root_name, route, signed
 from sos.minio.admin.users import identity
-from sos.s3.access.group_lockout import is_locked_out, without_stale_lockout
+from sos.s3.access.principals.group_lockout import is_locked_out, without_stale_lockout
 from sos.s3.errors import AccessDenied
 from sos.shared.iam_shapes import Text, date_of
 

@@ -14,7 +14,7 @@ from sos.link.protocol import NodeState
 from sos.minio.admin.errors import XMinioAdminInvalidArgument
 from sos.minio.admin.routes import route, signed
 from sos.s3.access.administration import bucket_denial
-from sos.s3.access.rules_cache import read_rules
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.errors import AccessDenied, NoSuchBucket
 from sos.shared.iam_shapes import date_of
 

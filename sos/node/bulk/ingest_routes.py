@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.limits import KEY_BYTES_MAX
-from sos.catalog.rules.stored_policies import identity_policies
+from sos.catalog.rules.security.stored_policies import identity_policies
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.commands import RecordConversion
@@ -21,7 +21,7 @@ from sos.catalog.schema.results import VersionPosition
 from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX
 from sos.catalog.schema.security.signers import operator_id
 from sos.node.bulk.changes import BodyStream, changes_of, invalid, run_audited
-from sos.s3.access.acl import CANNED
+from sos.s3.access.buckets.acl import CANNED
 from sos.s3.access.policy.binding import find_account
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_revision, check_target, check_version
@@ -46,7 +46,7 @@ from sos.service.objects.requests import ObjectRef
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall, BulkHandler, BulkServer
     from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.imports import BucketImports
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.services import Services

@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING
 
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import AccountId, BucketSetting
+from sos.s3.access.buckets.rules_cache import read_rules, rules_in
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.binding import find_account
-from sos.s3.access.principal import principal_of
-from sos.s3.access.rules_cache import read_rules, rules_in
+from sos.s3.access.principals.principal import principal_of
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.denied_readers import PlannedCopy, find_denied_readers
 from sos.service.ingest.messages import decode
@@ -16,7 +16,7 @@ from sos.service.ingest.restore_plan import RestorePlan
 
 if TYPE_CHECKING:
     from sos.admin.bulk.server import BulkCall
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import SessionFactory
 
 

@@ -18,7 +18,7 @@ from sos.base.names.bucket_names import check_bucket_name
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.schema.tables import CONVERSIONS
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.config.disk_sizes import disk_sizes
 from sos.config.drive_paths import CONVERSION_RECORD
 from sos.config.minio_settings import CORS_VARIABLE

@@ -9,7 +9,7 @@ from sos.admin.stores.replication import ReplicationSettings
 from sos.base import failpoints
 from sos.base.errors import Conflict, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.cluster.local_member import LocalMember
 from sos.status.drive_plan import REPLICAS, default_scheme
 

@@ -8,10 +8,10 @@ from typing import Final
 from sos.base.errors import Corruption
 from sos.base.free_space import EncodingRoom
 from sos.base.reporting.telemetry import log
-from sos.catalog.rules.erasure import encoding_room
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.erasure import encoding_room
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import NodeId
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.config.model import DOMAIN_FLAG
 from sos.link.protocol import MemberState, NodeState

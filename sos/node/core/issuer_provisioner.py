@@ -10,7 +10,7 @@ from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import RateLimitedLog
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.level_adoption import await_first_level
-from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.results import Rejection
 from sos.cluster.local_member import LocalMember
@@ -19,7 +19,7 @@ from sos.iam.actors import Operator
 from sos.iam.declared_issuers import declare, withdraw_others
 from sos.iam.oidc.issuers import Discovery, Issuer, IssuerUnavailable, request
 from sos.iam.scope import Scope
-from sos.s3.access.sign_on_groups import EVERYONE
+from sos.s3.access.reports.sign_on_groups import EVERYONE
 from sos.s3.errors import S3Error
 
 _RETRY_S_MAX: Final = 30.0

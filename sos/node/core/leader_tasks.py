@@ -6,12 +6,12 @@ from functools import partial
 from sos.base import features
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.commands import EndHold, RaiseGcWatermark, RaiseLevel
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
 from sos.catalog.schema.trusted_time import RecordTime
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.health.leader_transfer import DiskReport, LeaderTransferPolicy, Successor, fastest
 from sos.cluster.local_member import LocalMember
 from sos.cluster.peers import messages

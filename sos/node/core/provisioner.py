@@ -12,8 +12,8 @@ from sos.admin.stores.webhooks import Webhooks
 from sos.base.errors import NotFound, Unavailable
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
-from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.commands import Command, CreateAccessKey, RevokeAccessKey, RotateRootKey
 from sos.catalog.schema.feed.webhooks import WebhookTarget, minio_arn
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId

@@ -12,22 +12,22 @@ from typing import Final
 from sos.admin.stores.object_acls import QUICK_ROWS, search_object_acls
 from sos.base.errors import StartRefused
 from sos.catalog.rules.feed.webhooks import webhook_names
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.feed.webhooks import WebhookTarget
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, FormationRecord
 from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.schema.tables import WEBHOOKS
-from sos.catalog.store.views import View, ViewSource
+from sos.catalog.store.reading.views import View, ViewSource
 from sos.cluster.bootstrap.formation_record import rotated_access_key
 from sos.cluster.node_tls.key_delivery import slow_hash
 from sos.config.master_key import MasterKeys
 from sos.config.model import ISSUER_TAG, Config, Provisioning
 from sos.config.root_keys_file import RootPair
 from sos.node.core.listed_hosts import LastLogin
-from sos.s3.access.exposure import ObjectAcls, exposure_of
+from sos.s3.access.buckets.public_read import public_access
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.policy.context import context_of_time
-from sos.s3.access.public_read import public_access
-from sos.s3.access.rules_cache import read_rules
+from sos.s3.access.reports.exposure import ObjectAcls, exposure_of
 from sos.shared.events import SECRET_PREFIX
 
 ISSUERS_IGNORED: Final = (

@@ -17,9 +17,9 @@ from sos.base.names.node_id import name_of
 from sos.base.timing.clock import SystemClock, SystemIds
 from sos.base.values import value
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.store.environment import Environment, LmdbError, begin, open_for_inspection
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity import DataDirectory, Formed, lock_stopped, read_identity
 from sos.config.drive_paths import DRIVES_MAX, given_path

@@ -32,11 +32,11 @@ from sos.blob.rpc.server import PeerServer
 from sos.blob.store.files import BlobFiles, prepare_directories
 from sos.blob.store.layout import FAN_OUT
 from sos.blob.upload_memory import UploadMemory
-from sos.catalog.rules.drops import may_have_drops
-from sos.catalog.rules.erasure import encoding_room
+from sos.catalog.rules.replicas.drops import may_have_drops
+from sos.catalog.rules.replicas.erasure import encoding_room
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.catalog.store.drops import read_fences
 from sos.catalog.store.reader import ViewSource
+from sos.catalog.store.reading.drops import read_fences
 from sos.config.disk_sizes import disk_sizes
 from sos.config.master_key import MasterKeys
 from sos.config.model import Config

@@ -3,7 +3,7 @@
 from typing import Final
 
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
-from sos.catalog.store.changes import list_deliveries
+from sos.catalog.store.listing.changes import list_deliveries
 from sos.cluster.schedulers.leader_jobs import LeaderJob
 from sos.link.jobs import Job
 from sos.workers.lifecycle import ExpireDue

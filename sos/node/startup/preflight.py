@@ -20,7 +20,7 @@ from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.tables import NODE_TLS
 from sos.catalog.store.environment import Environment, begin, open_for_inspection, open_untouched
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.bootstrap import single_node
 from sos.cluster.bootstrap.identity import (
     DataDirectory,

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command
     from sos.catalog.schema.model import BucketRecord
     from sos.catalog.schema.results import Result
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.access.evaluation import SharedState
     from sos.s3.auth.caller import Caller
     from sos.s3.client import Client

@@ -41,7 +41,7 @@ from sos.s3.access.policy.context import (
     with_entry,
     with_version,
 )
-from sos.s3.access.principal import Principal
+from sos.s3.access.principals.principal import Principal
 from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.routing import operations as ops
 from sos.shared.canned_acls import NO_OP_ACLS
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command, DeleteEntry
     from sos.catalog.schema.model import BucketRecord, ObjectRecord, UploadRecord
     from sos.catalog.schema.results import ListedObject, Result
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.auth.caller import Caller
     from sos.s3.client import Client
     from sos.s3.http.head import RequestHead

@@ -4,9 +4,9 @@ from typing import TYPE_CHECKING, Final
 
 from sos.s3.access.account import AccountAuthorization
 from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
+from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.evaluation import SharedState
 from sos.s3.access.limited_keys import check_limits, is_limited
-from sos.s3.access.rules_cache import RulesCache
 from sos.s3.errors import AccessDenied, InvalidRequest
 from sos.s3.routing import operations as ops
 

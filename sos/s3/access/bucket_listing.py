@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy.model import ARN_PREFIX
-from sos.s3.access.prediction import Target
-from sos.s3.access.rights import RightsSummary
+from sos.s3.access.reports.prediction import Target
+from sos.s3.access.reports.rights import RightsSummary
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from sos.catalog.schema.model import AccessKeyRecord, BucketRecord
-    from sos.catalog.store.views import View
-    from sos.s3.access.principal import Principal
-    from sos.s3.access.rules_cache import RulesCache
+    from sos.catalog.store.reading.views import View
+    from sos.s3.access.buckets.rules_cache import RulesCache
+    from sos.s3.access.principals.principal import Principal
 
 LIST_ALL: Final = "s3:ListAllMyBuckets"
 _BROWSE: Final = "ListObjectsV2"

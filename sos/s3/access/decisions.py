@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, PolicyRequest, Statement, split_arn
 from sos.s3.access.policy.trust import WEB_IDENTITY_ACTION
-from sos.s3.access.principal import Principal
+from sos.s3.access.principals.principal import Principal
 
 
 class Grant(Enum):

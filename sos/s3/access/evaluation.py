@@ -20,13 +20,6 @@ from sos.catalog.schema.model import (
     account_number,
 )
 from sos.catalog.schema.security.condition_keys import COPY_SOURCE, SLASHLESS_SOURCE
-from sos.s3.access.acl import (
-    BUCKET_OWNER,
-    accounts_in,
-    grants_nothing_but_to,
-    simplified,
-    unknown_grantee,
-)
 from sos.s3.access.actions import (
     DELETE,
     PUT,
@@ -38,9 +31,24 @@ from sos.s3.access.actions import (
     source_permission,
     source_tags_permission,
 )
-from sos.s3.access.bucket_snapshots import check_snapshot_operation
+from sos.s3.access.buckets.acl import (
+    BUCKET_OWNER,
+    accounts_in,
+    grants_nothing_but_to,
+    simplified,
+    unknown_grantee,
+)
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.decisions import Grant
 from sos.s3.access.fencing import FencingToken
+from sos.s3.access.history.bucket_snapshots import check_snapshot_operation
+from sos.s3.access.history.past_objects import (
+    PastKeys,
+    check_past,
+    decide_past,
+    later_states,
+    without_old_acl,
+)
 from sos.s3.access.kms import (
     KmsUse,
     check_fork,
@@ -51,13 +59,6 @@ from sos.s3.access.kms import (
     needs_decryption,
 )
 from sos.s3.access.limited_keys import check_bucket
-from sos.s3.access.past_objects import (
-    PastKeys,
-    check_past,
-    decide_past,
-    later_states,
-    without_old_acl,
-)
 from sos.s3.access.permissions import (
     CONTENT_ACTIONS,
     BucketRules,
@@ -86,7 +87,6 @@ from sos.s3.access.policy.context import (
     with_version,
 )
 from sos.s3.access.policy.kms_denies import DECRYPT, GENERATE_DATA_KEY, KMS_ACTIONS
-from sos.s3.access.rules_cache import read_rules
 from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, NoSuchBucket
 from sos.s3.protocol.encryption import SSE_HEADER
 from sos.s3.routing import operations as ops
@@ -96,8 +96,8 @@ if TYPE_CHECKING:
 
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import Encryption, KmsLabel, ObjectRecord
-    from sos.catalog.store.views import View
-    from sos.s3.access.rules_cache import RulesCache
+    from sos.catalog.store.reading.views import View
+    from sos.s3.access.buckets.rules_cache import RulesCache
     from sos.s3.auth.caller import Caller
     from sos.s3.auth.callers import Callers
     from sos.s3.client import Client

@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
     from sos.base.names.kms_key import KmsKey
     from sos.catalog.schema.model import BucketRecord, Encryption
-    from sos.catalog.store.views import View
-    from sos.s3.access.principal import Principal
+    from sos.catalog.store.reading.views import View
+    from sos.s3.access.principals.principal import Principal
 
 _NOT_DENIED: Final = Decision(Grant.OWNER, cause="no policy denies it, and it needs no Allow")
 _WITH_CHECKSUMS: Final = frozenset({"Checksum", "ObjectParts"})

@@ -10,9 +10,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
 from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
-from sos.s3.access.acl import ALL_USERS, AUTHENTICATED_USERS, BUCKET_OWNER, acl_allows, is_public
 from sos.s3.access.actions import LIST, POLICY_ACTIONS, Permission
-from sos.s3.access.bucket_settings import (
+from sos.s3.access.buckets.acl import (
+    ALL_USERS,
+    AUTHENTICATED_USERS,
+    BUCKET_OWNER,
+    acl_allows,
+    is_public,
+)
+from sos.s3.access.buckets.bucket_settings import (
     Ownership,
     PublicAccessBlock,
     acls_disabled,
@@ -21,7 +27,7 @@ from sos.s3.access.bucket_settings import (
 from sos.s3.access.decisions import AS_OWNER, Decision, Grant, combine, decision_of
 from sos.s3.access.policy.conditions import EVERY_KEY
 from sos.s3.access.policy.model import Effect, Policy, PolicyRequest, Statement
-from sos.s3.access.principal import Principal
+from sos.s3.access.principals.principal import Principal
 from sos.s3.errors import AccessDenied, MethodNotAllowed
 from sos.shared.canned_acls import NO_OP_ACLS, OWNER_ONLY_ACLS, PRIVATE
 

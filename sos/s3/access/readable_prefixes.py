@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from sos.s3.access.policy.model import Policy, Statement
-    from sos.s3.access.principal import Principal
+    from sos.s3.access.principals.principal import Principal
 
 _PREFIXES_MAX: Final = 256  # for each layer; intersecting two layers takes quadratic time
 _CLIENTS_MAX: Final = 64  # for each principal; further clients get the full evaluation

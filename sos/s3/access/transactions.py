@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.names.snapshot_names import window_alias
-from sos.catalog.rules.encryption_default import sharing_refusal
-from sos.catalog.rules.undo import find_earlier, is_below_marker
+from sos.catalog.rules.buckets.encryption_default import sharing_refusal
+from sos.catalog.rules.objects.undo import find_earlier, is_below_marker
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -32,11 +32,11 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, SeenVersion, UndoKey, seen_version
-from sos.s3.access.acl import acl_headers
-from sos.s3.access.past_objects import PastKeys, check_past, decide_past
+from sos.s3.access.buckets.acl import acl_headers
+from sos.s3.access.buckets.rules_cache import read_rules
+from sos.s3.access.history.past_objects import PastKeys, check_past, decide_past
+from sos.s3.access.history.restored_objects import context_of_stored
 from sos.s3.access.policy.context import ENCRYPTION_CONTEXTS
-from sos.s3.access.restored_objects import context_of_stored
-from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.sigv4 import UNSIGNED
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidRequest, NoSuchBucket, S3Error
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.model import ObjectRecord
     from sos.catalog.schema.transaction import KeyCondition
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.access.authorize import RequestAuthorization
     from sos.s3.access.fencing import FencingToken
     from sos.s3.cluster_info import ClusterInfo

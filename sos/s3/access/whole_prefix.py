@@ -22,7 +22,7 @@ from sos.s3.access.policy.patterns import Pattern
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from sos.s3.access.principal import Principal
+    from sos.s3.access.principals.principal import Principal
 
 _OBJECT_KEYS: Final = (EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS)
 _WILDCARD: Final = re.compile(r"[*?$]")

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
     from sos.base.timing.clock import Clock
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.auth.sigv4 import Verified
     from sos.s3.http.head import RequestHead
     from sos.s3.routing.target import Target

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccessKeyRecord, AccountId
-from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.principals.principal import Principal, principal_of
 from sos.s3.access.readable_prefixes import ReadablePrefixes
 from sos.s3.errors import ExpiredToken, InvalidAccessKeyId
 

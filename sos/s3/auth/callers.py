@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from sos.base.timing.clock import SystemClock
-from sos.catalog.rules.fencing import account_of, has_other_rights
-from sos.catalog.rules.identity_reader import IdentityReader, identity_state
+from sos.catalog.rules.security.fencing import account_of, has_other_rights
+from sos.catalog.rules.security.identity_reader import IdentityReader, identity_state
 from sos.catalog.schema.model import AccessKeyId
 from sos.catalog.schema.security.identity_tables import TOKEN_SEALS
 from sos.catalog.schema.security.master_keys import plain_secret, with_plain_secret
 from sos.catalog.schema.security.signers import NO_KEY, identity_id, revised_id
 from sos.config.master_key import MasterKeys
-from sos.s3.access import stored_principals as principals
-from sos.s3.access.group_lockout import is_locked_out
 from sos.s3.access.policy.context import context_of_session
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals import stored_principals as principals
+from sos.s3.access.principals.group_lockout import is_locked_out
+from sos.s3.access.principals.principal import principal_of
 from sos.s3.auth.caller import Caller, unlimited_key
 from sos.s3.auth.session_endings import LAST_ENDING, is_ended
 from sos.s3.auth.session_token import SessionClaims, SessionKind, open_token
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import AccessKeyRecord, AccountId
     from sos.catalog.schema.security.identities import IdentityRecord
-    from sos.catalog.store.views import View
-    from sos.s3.access.principal import Principal
+    from sos.catalog.store.reading.views import View
+    from sos.s3.access.principals.principal import Principal
 
 
 class Callers:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from sos.catalog.rules.identity_reader import IdentityReader
+    from sos.catalog.rules.security.identity_reader import IdentityReader
     from sos.catalog.schema.security.identities import TokenSeal
     from sos.s3.auth.session_token import SessionClaims
 

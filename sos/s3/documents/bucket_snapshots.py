@@ -17,7 +17,7 @@ from sos.shared.xml_text import document, element
 if TYPE_CHECKING:
     from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, LostObject
     from sos.catalog.schema.snapshots.history import BucketSnapshot
-    from sos.catalog.store.list_past import PastPage
+    from sos.catalog.store.listing.list_past import PastPage
     from sos.service.buckets.snapshots import SnapshotPage
 
 Json = dict[str, object]

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.feed.changes import CurrentVersion, Event
     from sos.catalog.schema.model import VersionNumber
-    from sos.catalog.store.changes import ChangePage
+    from sos.catalog.store.listing.changes import ChangePage
 
 
 def render_changes(page: ChangePage, version_id: Callable[[VersionNumber], str]) -> bytes:

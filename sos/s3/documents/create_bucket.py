@@ -3,8 +3,8 @@
 from typing import Final, NamedTuple
 
 from sos.catalog.schema.model import BucketSetting
-from sos.s3.access.acl import is_public
-from sos.s3.access.bucket_settings import (
+from sos.s3.access.buckets.acl import is_public
+from sos.s3.access.buckets.bucket_settings import (
     OPEN,
     OPEN_NEW_BUCKETS_HINT,
     REMOVED,

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 from sos.catalog.schema.model import BucketSetting, Stored
 from sos.catalog.schema.results import Done, Rejection
-from sos.s3.access.acl import parse_acl_document, render_acl, simplified
+from sos.s3.access.buckets.acl import parse_acl_document, render_acl, simplified
 from sos.s3.access.limited_keys import check_object_acl
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.errors import NoSuchBucketPolicy

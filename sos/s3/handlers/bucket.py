@@ -2,11 +2,11 @@
 
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.rules.versions import has_lock
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.buckets.object_lock import pack_retention
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Done, Rejection
-from sos.s3.access.acl import accounts_in, simplified, unknown_grantee
+from sos.s3.access.buckets.acl import accounts_in, simplified, unknown_grantee
 from sos.s3.access.limited_keys import needs_admin
 from sos.s3.documents.create_bucket import (
     BucketConfiguration,

@@ -12,8 +12,8 @@ from sos.base.errors import NotAllowed
 from sos.base.features import LEVEL_ACCESS_CONTROL
 from sos.base.reporting.telemetry import log
 from sos.base.values import value
+from sos.catalog.rules.buckets.lifecycle import pause_scope
 from sos.catalog.rules.feed.webhooks import webhook_names
-from sos.catalog.rules.lifecycle import pause_scope
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.buckets.object_lock import pack_retention, unpack_retention
@@ -26,8 +26,8 @@ from sos.catalog.schema.feed.notifications import (
 from sos.catalog.schema.model import BOUND_POLICY_START, CARRIED_POLICY_START, BucketSetting
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.encryption_default import BucketEncryption
-from sos.catalog.store.views import View
-from sos.s3.access.bucket_settings import (
+from sos.catalog.store.reading.views import View
+from sos.s3.access.buckets.bucket_settings import (
     REMOVED,
     Ownership,
     block_of,
@@ -37,6 +37,7 @@ from sos.s3.access.bucket_settings import (
     render_block,
     render_ownership,
 )
+from sos.s3.access.buckets.publishing import IF_ACCESS_HEADER, Access
 from sos.s3.access.policy.anonymous_only import (
     with_denies_of_versions,
     with_former_limit,
@@ -47,7 +48,6 @@ from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.minio_bucket import from_minio
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
 from sos.s3.access.policy.text import normalize_policy
-from sos.s3.access.publishing import IF_ACCESS_HEADER, Access
 from sos.s3.documents.cors import (
     CorsRule,
     allow_all_rule,
@@ -118,7 +118,7 @@ if TYPE_CHECKING:
 
     from sos.s3.access.authorize import Check
     from sos.s3.access.permissions import BucketRules
-    from sos.s3.access.principal import Principal
+    from sos.s3.access.principals.principal import Principal
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.s3.http.head import RequestHead

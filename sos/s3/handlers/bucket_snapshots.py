@@ -7,9 +7,13 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind, TaskOptions, TaskPhase
 from sos.s3.access.actions import LIST
-from sos.s3.access.bucket_snapshots import PAUSE_LIFECYCLE, check_bucket_action, check_cancellation
+from sos.s3.access.history.bucket_snapshots import (
+    PAUSE_LIFECYCLE,
+    check_bucket_action,
+    check_cancellation,
+)
+from sos.s3.access.history.rollbacks import RollbackAuthorizer, Search
 from sos.s3.access.limited_keys import check_bucket
-from sos.s3.access.rollbacks import RollbackAuthorizer, Search
 from sos.s3.documents import bucket_snapshots as documents
 from sos.s3.documents.create_bucket import check_location, new_bucket_settings, parse_create_bucket
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, NoSuchSnapshot, NoSuchTask

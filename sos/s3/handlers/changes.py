@@ -9,7 +9,7 @@ from sos.catalog.schema.feed import cursors
 from sos.catalog.schema.feed.minio_rules import is_selected, passes_filters
 from sos.catalog.schema.feed.notifications import EventSource
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.changes import NotRecording
+from sos.catalog.store.listing.changes import NotRecording
 from sos.s3.documents.changes import render_changes
 from sos.s3.documents.listener_records import KEEP_ALIVE_LINE, render_lines
 from sos.s3.errors import ChangeFeedNotEnabled, CursorExpired, InvalidArgument, S3Error

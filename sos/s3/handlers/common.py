@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
-from sos.catalog.rules.undo import change_id
+from sos.catalog.rules.objects.undo import change_id
 from sos.catalog.schema.model import Stored, account_number
 from sos.catalog.schema.results import Rejection, Transacted
 from sos.s3.documents.transaction import CHANGE_HEADER

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from sos.base.errors import NotAllowed
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.rules.trusted_time import enforced_lock
-from sos.catalog.rules.versions import has_lock
 from sos.catalog.schema.model import EncryptionMode
 from sos.catalog.schema.results import VersionPage
 from sos.s3.documents.listing_xml import render_user_metadata, render_user_tags
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, ObjectLock, ObjectRecord
     from sos.catalog.schema.results import KeyPage
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.access.authorize import RequestAuthorization
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from sos.base.names.kms_key import KmsKey
     from sos.base.timing.clock import Clock
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker
     from sos.service.objects.parts import Segment

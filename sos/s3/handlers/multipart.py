@@ -5,10 +5,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from sos.base.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
-from sos.catalog.rules.multipart import part_refusal, whole_algorithm
+from sos.catalog.rules.objects.multipart import part_refusal, whole_algorithm
 from sos.catalog.schema.model import ALWAYS, EncryptionMode, Stored
 from sos.catalog.schema.results import Done, PartFault, PartRefused, Rejection, UploadCreated
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.s3.documents.lifecycle import abort_headers, expiration_headers
 from sos.s3.documents.multipart import (
     parse_complete,

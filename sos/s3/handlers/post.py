@@ -8,7 +8,7 @@ from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
 from sos.base.names.bucket_names import is_bucket_name
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.s3.access.policy.context import FORM
 from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.post_policy import (

@@ -6,18 +6,18 @@ from itertools import islice
 from typing import Final
 
 from sos.base.names.admin_actions import Admin
-from sos.catalog.rules.stored_policies import identity_policies, mentioning
+from sos.catalog.rules.security.stored_policies import identity_policies, mentioning
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
-from sos.catalog.store.views import View
-from sos.s3.access import public_read
+from sos.catalog.store.reading.views import View
 from sos.s3.access.administration import admin_denials
-from sos.s3.access.effects import allowed_targets
+from sos.s3.access.buckets import public_read
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.patterns import Pattern
-from sos.s3.access.prediction import Target
-from sos.s3.access.rules_cache import read_rules
+from sos.s3.access.reports.effects import allowed_targets
+from sos.s3.access.reports.prediction import Target
 from sos.s3.errors import NoSuchBucket
 from sos.s3.exchange import Exchange, Response
 from sos.s3.routing.declaration import KeyScope

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.results import Result
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.cluster_info import ClusterInfo
     from sos.s3.exchange import Exchange
     from sos.s3.handlers.common import BucketChecker

@@ -11,8 +11,8 @@ from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.catalog.schema.buckets.website import DeployWebsite, SetWebsite
 from sos.catalog.schema.results import Done, Rejection
 from sos.s3.access.actions import GET
-from sos.s3.access.bucket_snapshots import PUT_WEBSITE, check_bucket_action
-from sos.s3.access.past_objects import PastKeys, check_past
+from sos.s3.access.history.bucket_snapshots import PUT_WEBSITE, check_bucket_action
+from sos.s3.access.history.past_objects import PastKeys, check_past
 from sos.s3.access.policy.model import Effect
 from sos.s3.documents.website import ROOT, parse_website
 from sos.s3.errors import SnapshotInUse
@@ -22,7 +22,7 @@ from sos.s3.routing.operations import READ_SNAPSHOT
 
 if TYPE_CHECKING:
     from sos.s3.access.permissions import BucketRules
-    from sos.s3.access.principal import Principal
+    from sos.s3.access.principals.principal import Principal
     from sos.s3.exchange import Exchange
 
 # A pin decides which objects the public reads, including deleted ones.

@@ -9,13 +9,13 @@ from sos.catalog.rules.history.website_pin import document_key, pinned_snapshot,
 from sos.catalog.schema.buckets.website import Website
 from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectRecord
 from sos.catalog.schema.security.condition_keys import context_of_client
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.s3.access.actions import GET, LIST, Permission
+from sos.s3.access.buckets.rules_cache import read_rules
+from sos.s3.access.history.past_objects import later_states, without_old_acl
 from sos.s3.access.kms import is_closed_to, label_in
-from sos.s3.access.past_objects import later_states, without_old_acl
 from sos.s3.access.permissions import BucketRules, decide_s3, may_list_key
 from sos.s3.access.policy.context import CONNECTION_KEYS, context_of_object
-from sos.s3.access.rules_cache import read_rules
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import NoSuchWebsiteConfiguration
 from sos.s3.exchange import Exchange, Response

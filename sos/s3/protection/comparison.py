@@ -12,8 +12,8 @@ from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.buckets.website import unpack_website
 from sos.catalog.schema.model import CANONICAL_ID, BucketSetting, Versioning
 from sos.catalog.schema.security.encryption_default import BucketEncryption
-from sos.s3.access.acl import BUCKET_OWNER, grants_of
-from sos.s3.access.bucket_settings import Ownership, block_of, ownership_of
+from sos.s3.access.buckets.acl import BUCKET_OWNER, grants_of
+from sos.s3.access.buckets.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten

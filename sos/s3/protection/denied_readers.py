@@ -15,19 +15,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord
 from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.actions import GET, LIST, Permission
 from sos.s3.access.decisions import Decision
-from sos.s3.access.holders import (
-    Holder,
-    KeyHolder,
-    SignOnHolder,
-    all_holders,
-    holders_in,
-    record_page,
-)
 from sos.s3.access.limited_keys import allows_key
 from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
@@ -43,14 +35,22 @@ from sos.s3.access.policy.model import (
 )
 from sos.s3.access.policy.parser import WITH_VARIABLES, parse_policy
 from sos.s3.access.policy.patterns import WILDCARD, Pattern
-from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.principals.principal import Principal, principal_of
+from sos.s3.access.reports.holders import (
+    Holder,
+    KeyHolder,
+    SignOnHolder,
+    all_holders,
+    holders_in,
+    record_page,
+)
 from sos.s3.errors import S3Error
 from sos.s3.protection.description import paths_in
 from sos.s3.protection.identity_rights import undecided_conditions
 from sos.s3.routing.operations import READ_SNAPSHOT
 
 if TYPE_CHECKING:
-    from sos.catalog.store.row_reader import RowReader
+    from sos.catalog.store.reading.row_reader import RowReader
     from sos.s3.access.policy.conditions import Condition
     from sos.service.catalog_access.session import CatalogSession
 

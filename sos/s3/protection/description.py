@@ -6,11 +6,11 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from sos.catalog.rules.encryption_default import has_cluster_default
+from sos.catalog.rules.buckets.encryption_default import has_cluster_default
+from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.rules.history.leased_snapshots import has_own_history
-from sos.catalog.rules.identity_reader import IdentityReader
-from sos.catalog.rules.lifecycle import is_paused
-from sos.catalog.rules.stored_policies import mentioning
+from sos.catalog.rules.security.identity_reader import IdentityReader
+from sos.catalog.rules.security.stored_policies import mentioning
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.changes import FeedSetting
@@ -24,21 +24,21 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
 from sos.catalog.schema.tables import SCHEDULES
-from sos.s3.access.acl import accounts_in
 from sos.s3.access.actions import WITH_SOS_ACTIONS
-from sos.s3.access.group_lockout import without_stale_lockout
+from sos.s3.access.buckets.acl import accounts_in
 from sos.s3.access.policy.binding import find_account
 from sos.s3.access.policy.model import ARN_PREFIX, S3_SCOPE, Effect, PolicyKind, Resource
 from sos.s3.access.policy.namesakes import names_of
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.patterns import Pattern
 from sos.s3.access.policy.references import Reference, number_in, references
-from sos.s3.access.principal import principal_of
-from sos.s3.access.stored_principals import identity_arn
+from sos.s3.access.principals.group_lockout import without_stale_lockout
+from sos.s3.access.principals.principal import principal_of
+from sos.s3.access.principals.stored_principals import identity_arn
 from sos.s3.protection.named_policy import UNCONFIRMED, NamedPolicy
 
 if TYPE_CHECKING:
-    from sos.catalog.store.row_reader import RowReader
+    from sos.catalog.store.reading.row_reader import RowReader
 
 # For each rule: whether it denies, and a text of what it covers.
 _Rules = tuple[tuple[bool, str], ...]

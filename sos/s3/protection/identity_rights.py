@@ -17,15 +17,15 @@ from sos.base.names.admin_actions import ADMIN_ACTIONS
 from sos.base.names.leading_slash import without_leading_slash
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.actions import BYPASS, GET, LIST, PUT
-from sos.s3.access.granting import CREATE_KEY, GRANTING_ACTIONS, own_paths
-from sos.s3.access.holders import Holder, KeyHolder, SignOnHolder
 from sos.s3.access.limited_keys import is_limited
 from sos.s3.access.policy.kms_denies import CALLER_ACCOUNT, KMS_ACTIONS, OBJECT_ARN
 from sos.s3.access.policy.model import Effect, Policy, Statement
 from sos.s3.access.policy.patterns import Pattern, Template, unescape_pattern
 from sos.s3.access.policy.references import values_of
-from sos.s3.access.prediction import OPERATIONS, Target, exceeded_limit
-from sos.s3.access.principal import Principal, principal_of
+from sos.s3.access.principals.principal import Principal, principal_of
+from sos.s3.access.reports.granting import CREATE_KEY, GRANTING_ACTIONS, own_paths
+from sos.s3.access.reports.holders import Holder, KeyHolder, SignOnHolder
+from sos.s3.access.reports.prediction import OPERATIONS, Target, exceeded_limit
 from sos.s3.protection.description import paths_in
 from sos.s3.routing.declaration import KeyScope
 from sos.s3.routing.operations import READ_SNAPSHOT
@@ -33,7 +33,7 @@ from sos.service.mirror.messages import Layers, Rule
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyRecord, BucketRecord
-    from sos.catalog.store.row_reader import RowReader
+    from sos.catalog.store.reading.row_reader import RowReader
     from sos.s3.access.policy.conditions import Condition
 
 

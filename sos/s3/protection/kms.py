@@ -13,10 +13,10 @@ from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.security.condition_keys import KMS_KEY_ID, SEPARATOR
 from sos.catalog.schema.security.encryption_default import BucketEncryption
-from sos.catalog.store.row_reader import RowReader
-from sos.s3.access.holders import KeyHolder, holders_of
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.access.policy.model import Effect, Statement
 from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.access.reports.holders import KeyHolder, holders_of
 from sos.s3.protection.description import paths_in
 from sos.shared.differences import AspectDifference, Consequence
 

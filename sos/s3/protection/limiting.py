@@ -3,7 +3,7 @@
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
-from sos.s3.access.bucket_settings import PublicAccessBlock, block_of, pack_block
+from sos.s3.access.buckets.bucket_settings import PublicAccessBlock, block_of, pack_block
 from sos.s3.access.policy.binding import with_statements
 from sos.s3.protection.comparison import compare, missing_statements
 from sos.s3.protection.merging import with_denies

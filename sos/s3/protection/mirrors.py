@@ -22,7 +22,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.rules.lifecycle import is_paused
+from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import names_identities, released_handover
 from sos.catalog.schema.buckets.bucket_aspects import (
     ACCESS_SETTINGS,
@@ -46,7 +46,7 @@ from sos.service.mirror.messages import Description, FailoverFacts, Overlap, Ses
 from sos.shared.differences import Consequence, ProtectionDifference
 
 if TYPE_CHECKING:
-    from sos.catalog.store.row_reader import RowReader
+    from sos.catalog.store.reading.row_reader import RowReader
 
 _ACCESS_ASPECTS: Final = frozenset(SETTINGS[setting].name for setting in ACCESS_SETTINGS)
 # These settings of the source take effect only at a promotion.

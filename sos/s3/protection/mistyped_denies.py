@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from sos.catalog.rules.stored_policies import StoredPolicy
+from sos.catalog.rules.security.stored_policies import StoredPolicy
 from sos.catalog.schema.model import account_number
 from sos.s3.access.policy.ineffective import ineffective_denies
 from sos.s3.access.policy.model import PolicyKind

@@ -3,10 +3,9 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, ProviderRecord
 from sos.catalog.schema.security.identity_tables import holder_digest, issuer_digest
-from sos.s3.access.holders import Holder, IdentityHolder, KeyHolder, SignOnHolder
 from sos.s3.access.policy.context import context_of_claims
 from sos.s3.access.policy.model import (
     Effect,
@@ -18,9 +17,10 @@ from sos.s3.access.policy.model import (
 )
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import CLIENT_CLAIM, WEB_IDENTITY_ACTION
-from sos.s3.access.principal import Principal, principal_of
-from sos.s3.access.sign_on_groups import POLICIES_MAX, policy_names
-from sos.s3.access.stored_principals import identity_arn
+from sos.s3.access.principals.principal import Principal, principal_of
+from sos.s3.access.principals.stored_principals import identity_arn
+from sos.s3.access.reports.holders import Holder, IdentityHolder, KeyHolder, SignOnHolder
+from sos.s3.access.reports.sign_on_groups import POLICIES_MAX, policy_names
 from sos.s3.protection.identity_rights import RuleReader, make_rule, undecided_conditions
 from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import (
@@ -34,7 +34,7 @@ from sos.service.mirror.messages import (
 )
 
 if TYPE_CHECKING:
-    from sos.catalog.store.row_reader import RowReader
+    from sos.catalog.store.reading.row_reader import RowReader
 
 ASSUME_ROLE: Final = "sts:assumerole"
 # The values of these condition keys depend on the token, and not only on the accepted audience.

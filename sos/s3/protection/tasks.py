@@ -4,14 +4,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from sos.catalog.rules.versions import has_lock, lifecycle
+from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.schema.backups import PauseReason
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskEffect, TaskKind
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
-from sos.catalog.store.views import View
-from sos.s3.access.rules_cache import read_rules
+from sos.catalog.store.reading.views import View
+from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.auth.caller import Caller
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe

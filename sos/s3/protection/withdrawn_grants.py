@@ -4,12 +4,12 @@ import json
 
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import NOBODY, BucketSetting
-from sos.s3.access import acl
-from sos.s3.access.bucket_settings import block_of
+from sos.s3.access.buckets import acl
+from sos.s3.access.buckets.bucket_settings import block_of
 from sos.s3.access.policy.binding import with_statements
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.policy.references import Row
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals.principal import principal_of
 from sos.s3.protection.comparison import lacking_restriction, lacks_a_deny, missing_statements
 from sos.s3.protection.mirrors import access_differences
 from sos.s3.protection.named_policy import NamedPolicy

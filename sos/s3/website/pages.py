@@ -19,7 +19,7 @@ from sos.service.objects.requests import FoundObject
 if TYPE_CHECKING:
     from sos.catalog.schema.buckets.website import Website
     from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.s3.exchange import Response
     from sos.s3.http.head import RequestHead
     from sos.s3.request_log import RequestRecord

@@ -10,8 +10,8 @@ from functools import partial
 
 from sos.catalog.schema.model import BlobId, ObjectRecord, PartRecord, UploadId
 from sos.catalog.schema.replicas.erasure import MARKS_MAX, MarkExempt
-from sos.catalog.store.bucket_records import RECORD_TABLES, records_after
-from sos.catalog.store.views import View
+from sos.catalog.store.listing.bucket_records import RECORD_TABLES, records_after
+from sos.catalog.store.reading.views import View
 from sos.link.jobs import Job
 from sos.service.catalog_access.client import CatalogClient
 

@@ -9,7 +9,7 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import LIST_KEYS_MAX
 from sos.catalog.rules.history.lost_objects import Losses
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 
 if TYPE_CHECKING:
     from sos.catalog.rules.history.reads import Difference, DiffPage

@@ -10,9 +10,9 @@ from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.catalog.schema.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, BucketSetting, account_number
 from sos.catalog.schema.results import KeyPage, Rejection, VersionPage
-from sos.catalog.store.list_objects import scan_keys
-from sos.catalog.store.list_versions import scan_versions
-from sos.catalog.store.views import View
+from sos.catalog.store.listing.list_objects import scan_keys
+from sos.catalog.store.listing.list_versions import scan_versions
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.session import conflict_attempts
 from sos.service.feed.waiting_events import keeping_events
 

@@ -14,8 +14,8 @@ from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.history.website_pin import served_snapshot
 from sos.catalog.rules.history.wrong_marks import is_state_unknown
+from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.rules.task_state import find_task, running_tasks
-from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.model import ANONYMOUS
 from sos.catalog.schema.results import Done, Rejection, TaskStarted
 from sos.catalog.schema.snapshots import bucket_tasks, history
@@ -28,7 +28,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
 )
 from sos.catalog.schema.tables import SCHEDULES, TRUSTED_TIME
 from sos.catalog.schema.trusted_time import TrustedTime
-from sos.catalog.store.list_past import Cursor, PastPage, list_past
+from sos.catalog.store.listing.list_past import Cursor, PastPage, list_past
 from sos.service.catalog_access import invocations
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting
     from sos.catalog.schema.results import Result
     from sos.catalog.schema.snapshots.history import BucketSnapshot
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import CatalogSession, SessionFactory
     from sos.service.objects.bodies import BodyStore
     from sos.service.objects.requests import Invocation

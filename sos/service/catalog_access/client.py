@@ -19,7 +19,7 @@ from sos.base.timing.clock import Clock
 from sos.catalog.integrity.row_repair import inline_body_error
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind, ViewSource
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.link.client import CoreLink
 from sos.link.protocol import Watch
 from sos.service.catalog_access.dating_clock import DatingClock

@@ -15,7 +15,7 @@ from sos.catalog.schema.model import ANONYMOUS, AccessKeyId
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyRecord, BucketRecord, ObjectRecord
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
 
 _ROWS_MAX: Final = 4096
 # Starts the id of a caller that is more than an access key, such as a user or a session. The

@@ -5,15 +5,15 @@ a client on the same machine computes its own dates from that clock too.
 """
 
 from sos.catalog.rules import decide
+from sos.catalog.rules.objects.versions import default_retention
 from sos.catalog.rules.trusted_time import assuming
-from sos.catalog.rules.versions import default_retention
 from sos.catalog.schema import commands
 from sos.catalog.schema.model import BucketRecord
 from sos.catalog.schema.results import DeletedMany, Rejection, Result
 from sos.catalog.schema.snapshots.bucket_tasks import StartRollback
 from sos.catalog.schema.tables import TRUSTED_TIME
 from sos.catalog.schema.transaction import Transact
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 
 
 def retention_start_ms(command: commands.Command) -> int:

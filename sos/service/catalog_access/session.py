@@ -26,7 +26,7 @@ from sos.base.features import LEVEL, LEVEL_IDEMPOTENT_WRITES, StorageClassNotEna
 from sos.base.limits import COMMIT_S_MAX
 from sos.base.reporting.level_notice import encode_rise
 from sos.base.timing.slowdown import Slowdown
-from sos.catalog.rules.versions import has_lock, lifecycle
+from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import (
     CompleteUpload,
@@ -42,7 +42,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import STANDARD_CLASS, Stored
 from sos.catalog.schema.results import Rejection, Transacted
 from sos.catalog.schema.transaction import Transact
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access import retention_times
 from sos.service.catalog_access.unless_etag import CONDITION_REJECTIONS, UnlessETag
 

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from sos.base.features import LEVEL_TRUSTED_TIME
-from sos.catalog.rules.encryption_default import (
+from sos.catalog.rules.buckets.encryption_default import (
     has_cluster_default,
 )
 from sos.catalog.schema.security.encryption_default import DEFAULT_LEASE_S, DEFAULT_WAIT_S
@@ -21,7 +21,7 @@ from sos.service.encryption.key_requests import SSE_S3, ServerKey, kms_label_of
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.key_requests import EncryptionRequest
     from sos.service.encryption.keys import DataKeys

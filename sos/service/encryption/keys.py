@@ -16,7 +16,7 @@ from sos.base.values import value
 from sos.catalog.schema.model import Encryption, EncryptionMode
 from sos.catalog.schema.security.encryption import SALT_BYTES
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.encryption.blocks import BodyCipher
 from sos.service.encryption.key_requests import (
     KEY_BYTES,

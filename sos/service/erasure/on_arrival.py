@@ -24,8 +24,8 @@ from sos.blob.erasure.writer import FragmentWriter, SlowTargets, working_bytes
 from sos.blob.fanout import WrittenBlob
 from sos.blob.retained_body import Chunks, RetainedBody, buffer_bytes
 from sos.blob.rpc.errors import PeerFull
-from sos.catalog.rules.blob import scheme_on_arrival
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.blob import scheme_on_arrival
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, Encodable
 from sos.catalog.schema.security.encryption import stored_size
 from sos.service.erasure.encoding import check_slices, encode
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.upload_memory import UploadMemory
     from sos.catalog.schema.model import BlobId, Fragment, NodeId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.erasure.streaming import StreamingEncoder
     from sos.service.objects.encoder import Replicate

@@ -14,7 +14,7 @@ from sos.base.values import value
 from sos.catalog.rules.feed.feed_state import feed_setting
 from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S, RenewFeedLease
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.changes import NOW, read_changes
+from sos.catalog.store.listing.changes import NOW, read_changes
 from sos.service.feed.waiters import FeedWaiters
 
 if TYPE_CHECKING:
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
     from sos.catalog.schema.feed.changes import Event
     from sos.catalog.schema.model import AccessKeyId, BucketRecord
-    from sos.catalog.store.changes import ChangePage
-    from sos.catalog.store.views import View
+    from sos.catalog.store.listing.changes import ChangePage
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import CatalogSession, SessionFactory
 
 

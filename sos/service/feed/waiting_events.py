@@ -15,8 +15,8 @@ from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.feed.notifications import unpack_notifications
 from sos.catalog.schema.feed.webhooks import Delivery
 from sos.catalog.schema.tables import DELIVERIES
-from sos.catalog.store.changes import newest_position
-from sos.catalog.store.views import View
+from sos.catalog.store.listing.changes import newest_position
+from sos.catalog.store.reading.views import View
 
 _POLL_S: Final = 0.1
 _POLLS_MAX: Final = 150  # This outlasts one attempt, after which a dead receiver has an error.

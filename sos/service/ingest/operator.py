@@ -15,7 +15,7 @@ from sos.catalog.schema.results import Rejection
 if TYPE_CHECKING:
     from sos.catalog.schema.commands import Command
     from sos.catalog.schema.results import Result
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.lookups import Lookups
 
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
 from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, PartRecord
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.service.ingest.messages import (
     Ciphertext,
     EncryptedPart,

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import OutcomeUnknown, StorageFull, Unavailable
 from sos.blob.store.format import BlockChecksums
-from sos.catalog.rules.new_files import due_scheme
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.new_files import due_scheme
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
 from sos.catalog.schema.results import Done
@@ -31,7 +31,7 @@ from sos.shared.redundancy import write_quorum
 if TYPE_CHECKING:
     from sos.blob.fanout import WrittenBlob
     from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.objects.encoder import Encoder
     from sos.service.replicas.missing_blobs import MissingBlobs

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, LIST_KEYS_MAX, OBJECT_BYTES_MAX, PARTS_MAX
 from sos.base.reporting.telemetry import log
-from sos.catalog.rules.multipart import whole_algorithm
+from sos.catalog.rules.objects.multipart import whole_algorithm
 from sos.catalog.rules.trusted_time import age_start_ms
 from sos.catalog.schema.commands import AbortUpload, CreateUpload, ListedPart, PartsContent
 from sos.catalog.schema.fields import FULL_ALGORITHMS, NO_HEADERS
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, Encryption, UploadId, UploadRecord
     from sos.catalog.schema.results import Result
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.ingest.messages import NewVersion

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import LIST_KEYS_MAX
-from sos.catalog.rules.encryption_default import requires_encryption
-from sos.catalog.rules.imports import import_refusal
+from sos.catalog.rules.buckets.encryption_default import requires_encryption
+from sos.catalog.rules.objects.imports import import_refusal
 from sos.catalog.schema.commands import (
     DeleteImported,
     ImportVersion,
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
     from sos.catalog.schema.results import Result, VersionPosition
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.keys import DataKey, DataKeys
     from sos.service.encryption.streams import BodyEncryption

@@ -16,7 +16,7 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     StoredHeaders,
 )
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.encryption.keys import DataKeys
 from sos.service.ingest.records import parts_of
 from sos.service.mirror.messages import Facts, Inventory

@@ -10,7 +10,7 @@ from sos.catalog.schema.commands import Position
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.mirroring.mirror_tables import RESENT_BYTES_MAX
 from sos.catalog.schema.model import Encryption, ObjectRecord
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.ingest.messages import encode
 from sos.service.ingest.records import parts_of, version_of
 from sos.service.mirror.bodies import identity_of

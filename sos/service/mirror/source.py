@@ -41,10 +41,10 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
-from sos.catalog.rules.encryption_default import has_cluster_default
+from sos.catalog.rules.buckets.encryption_default import has_cluster_default
+from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
 from sos.catalog.rules.history.reads import spans_after
-from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS
 from sos.catalog.schema.mirroring.mirror_leases import MirrorLease, SetMirrorLease
@@ -65,8 +65,8 @@ if TYPE_CHECKING:
 
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
-    from sos.catalog.store.row_reader import RowReader
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.row_reader import RowReader
+    from sos.catalog.store.reading.views import View
     from sos.service.buckets.snapshots import BucketCall
     from sos.service.encryption.keys import DataKeys
 

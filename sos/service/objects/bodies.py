@@ -22,7 +22,7 @@ from sos.base.errors import (
 )
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.blob.ids import BlobIds
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobBody, BlobId, InlineBody
 from sos.catalog.schema.results import Rejection
 from sos.service.objects.server_side_copy import one_piece

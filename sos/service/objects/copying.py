@@ -22,8 +22,8 @@ from sos.base.errors import BlobLost, Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.base.names.snapshot_names import split_window_alias
 from sos.base.timing.slowdown import Slowdown
-from sos.catalog.rules.conditions import without_future
-from sos.catalog.rules.versions import put_quota_refusal
+from sos.catalog.rules.objects.conditions import without_future
+from sos.catalog.rules.objects.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
     CopyObject,
     NewBytes,
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import BlobRecord, Checksum, Encryption, ObjectRecord
     from sos.catalog.schema.results import Result
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.key_requests import EncryptionRequest
     from sos.service.encryption.keys import DataKeys

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from sos.blob.reader import BlobReader
     from sos.blob.rpc.pin_keeper import PinKeeper
     from sos.catalog.schema.model import Manifest, UploadId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.objects.parts import Segment
     from sos.service.replicas.peers import MemberAddresses

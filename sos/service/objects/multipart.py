@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sos.base.errors import Corruption
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.base.timing.slowdown import Slowdown
-from sos.catalog.rules.conditions import source_allows, without_future
-from sos.catalog.rules.multipart import whole_algorithm
-from sos.catalog.rules.quota import part_quota_refusal
-from sos.catalog.rules.versions import lifecycle
+from sos.catalog.rules.buckets.quota import part_quota_refusal
+from sos.catalog.rules.objects.conditions import source_allows, without_future
+from sos.catalog.rules.objects.multipart import whole_algorithm
+from sos.catalog.rules.objects.versions import lifecycle
 from sos.catalog.schema.buckets.lifecycle import first_abort
 from sos.catalog.schema.commands import AbortUpload, CompleteUpload, CreateUpload, UploadPart
 from sos.catalog.schema.model import Stored
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
         UploadRecord,
     )
     from sos.catalog.schema.results import Result, UploadPage
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.key_requests import CustomerKey
     from sos.service.encryption.keys import DataKeys

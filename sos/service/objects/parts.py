@@ -19,7 +19,7 @@ if TYPE_CHECKING:
         PartRecord,
         UploadId,
     )
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
 
 
 class Segment(NamedTuple):

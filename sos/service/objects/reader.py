@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Corruption
+from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.rules.trusted_time import enforced_lock
-from sos.catalog.rules.versions import has_lock, lifecycle
 from sos.catalog.schema.buckets.lifecycle import first_expiry
 from sos.catalog.schema.model import NULL_VERSION, Versioning
 from sos.catalog.schema.results import Rejection
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
         PartRecord,
         UploadId,
     )
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.blocks import BodyCipher
     from sos.service.encryption.key_requests import CustomerKey

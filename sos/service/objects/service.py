@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import NotAllowed
 from sos.base.failpoints import hit
 from sos.base.limits import INLINE_BYTES_MAX
-from sos.catalog.rules.conditions import write_refusal
+from sos.catalog.rules.objects.conditions import write_refusal
+from sos.catalog.rules.objects.versions import put_quota_refusal
 from sos.catalog.rules.task_state import key_refusal
-from sos.catalog.rules.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
     DeleteObject,
     DeleteObjects,
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from sos.catalog.schema.commands import DeleteEntry
     from sos.catalog.schema.model import AccessKeyId, ObjectRecord
     from sos.catalog.schema.results import Result
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.lookups import Lookups
     from sos.service.catalog_access.session import CatalogSession
     from sos.service.encryption.keys import DataKeys

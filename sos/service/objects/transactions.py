@@ -8,14 +8,14 @@ from sos.base.errors import BlobLost, FeatureNotEnabled, NotAllowed, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import COMMAND_BYTES_MAX, KIB
 from sos.base.packing import pack
-from sos.catalog.rules.undo import EarlierState, find_earlier
+from sos.catalog.rules.objects.undo import EarlierState, find_earlier
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
 from sos.catalog.schema.released.values import headers_fields, source_condition_fields
 from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, PutKey, Transact, UndoKey
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.invocations import Attempt
 from sos.service.objects.bodies import StagedBlob
 from sos.service.objects.requests import UploadDigests

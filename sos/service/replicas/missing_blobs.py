@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from sos.base.errors import Corruption, ReplicasUnreachable
 from sos.blob.store.inventory import InventoryCursor, SortedIds
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, UploadId, VersionNumber
-from sos.catalog.store.scans import image_names, images_of
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.scans import image_names, images_of
+from sos.catalog.store.reading.views import View
 
 if TYPE_CHECKING:
     from sos.blob.reader import BlobReader

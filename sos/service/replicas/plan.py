@@ -17,7 +17,7 @@ from msgspec import Struct
 from sos.base.checksum import crc32
 from sos.catalog.placement import Placement, placement_group
 from sos.catalog.redundancy import Holders, Redundancy
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.model import BlobId, BlobRecord, Member, NodeId
 from sos.catalog.schema.replicas.placement import PlacementPolicy

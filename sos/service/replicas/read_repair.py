@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.exchange import PeerExchange
     from sos.blob.rpc.server import PeerServer
     from sos.catalog.schema.model import NodeId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.replicas.peers import MemberAddresses
 

@@ -21,7 +21,7 @@ from sos.base.text.units import format_bytes
 from sos.blob.store.disk_threads import await_uncancelled
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BlobRecord
-from sos.catalog.store.export import open_snapshot_file
+from sos.catalog.store.reading.export import open_snapshot_file
 from sos.host.filesystem import files
 from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
 from sos.tools.transfer.export_client import (

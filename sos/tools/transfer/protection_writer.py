@@ -5,7 +5,12 @@ from typing import Final
 from sos.base.errors import SosError
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
-from sos.s3.access.bucket_settings import PublicAccessBlock, block_of, pack_block, parse_block
+from sos.s3.access.buckets.bucket_settings import (
+    PublicAccessBlock,
+    block_of,
+    pack_block,
+    parse_block,
+)
 from sos.s3.protection.comparison import lacking_restriction
 from sos.service.ingest.messages import Outcome, Setting, Status
 from sos.shared.canned_acls import OWNER_ONLY_ACLS

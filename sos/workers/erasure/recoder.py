@@ -25,7 +25,7 @@ from sos.base.free_space import Claim, Purpose
 from sos.base.reporting.telemetry import log
 from sos.blob.block_fetch import BlobRead, Blocks
 from sos.blob.store.batch import SmallBlob
-from sos.catalog.rules.drops import fenced
+from sos.catalog.rules.replicas.drops import fenced
 from sos.catalog.schema.model import Fragment
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
 from sos.catalog.schema.results import Done
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from sos.blob.ids import BlobIds
     from sos.blob.reader import BlobReader
     from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.replicas.peers import MemberAddresses
 

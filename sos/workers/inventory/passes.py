@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from sos.blob.rate_limit import DiskBudget
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import NodeId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.workers.gc import GarbageCollector
 

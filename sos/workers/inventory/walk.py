@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Unavailable
 from sos.base.limits import RESYNC_BATCH_BLOBS
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.catalog.store.holdings import read_holdings
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.holdings import read_holdings
+from sos.catalog.store.reading.views import View
 from sos.workers.resync.protocol import Outcomes
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ early or late.
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.replicas.erasure import AgeMark, AgeMarks, RecordAgeMarks
 from sos.catalog.schema.replicas.erasure_tables import AGE_MARKS
 

@@ -20,9 +20,9 @@ from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.progress_deadline import progress_timeout
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.blob_ages import settled_index
 from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure

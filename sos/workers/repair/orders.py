@@ -22,8 +22,8 @@ from sos.base.reporting.telemetry import log
 from sos.blob.rpc.errors import Damaged, NotHere, PeerRefused
 from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import INVENTORY_LIMIT_MAX, receive_ids
-from sos.catalog.rules.drops import may_have_drops
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.drops import may_have_drops
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.workers.inventory.listing import PeerListing
 from sos.workers.inventory.walk import InventoryWalk
 from sos.workers.repair.messages import Counts, Order, Task

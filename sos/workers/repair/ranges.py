@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import Unavailable, first_error
 from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.drops import Surplus
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.replicas.plan import Change, Encode, Planner, Replace
 from sos.workers.erasure.batches import Recoding, in_batches
 from sos.workers.repair.messages import Counts, Order, Task

@@ -29,10 +29,10 @@ from sos.base.limits import GIB
 from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.replicas.placement import RebalancePass, RecordRebalance
-from sos.catalog.store.rebalancing import current_pass, has_passes
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.rebalancing import current_pass, has_passes
+from sos.catalog.store.reading.views import View
 from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
 from sos.workers.repair.ranges import PAGE_PAUSE_S, placed_blobs

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from sos.base.concurrency import task_group
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.replicas.plan import Planner
 from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
 from sos.workers.replicas import unindexed

@@ -10,9 +10,9 @@ from msgspec.structs import asdict, replace
 
 from sos.base.errors import first_error
 from sos.base.reporting.telemetry import log
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.convert import Converter
 from sos.workers.repair.messages import (

@@ -17,7 +17,7 @@ from sos.workers.replicas.unindexed import holder_sets
 
 if TYPE_CHECKING:
     from sos.catalog.schema.replicas.holder_sets import HolderSet
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
 
 _PAGE_SETS: Final = 64  # The sets that are counted between two yields to client requests.

@@ -16,7 +16,7 @@ from sos.base.limits import RESYNC_BATCH_BLOBS
 from sos.base.reporting.telemetry import log
 from sos.blob.rpc.errors import NotHere
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.replicas.drops import DROPS_MAX, DropReplicas, Surplus
 from sos.workers.resync.protocol import request_outcomes
 from sos.workers.resync.pull import Puller
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.handshake import PeerAddress
     from sos.catalog.schema.model import BlobId, NodeId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.replicas.peers import MemberAddresses
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.handshake import PeerAddress
     from sos.blob.rpc.server import PeerServer
     from sos.blob.store.files import BlobFiles
-    from sos.catalog.rules.drops import Fences
+    from sos.catalog.rules.replicas.drops import Fences
     from sos.catalog.schema.model import NodeId
     from sos.service.replicas.peers import MemberAddresses
 

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS, HolderSet
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 
 if TYPE_CHECKING:
     from sos.catalog.schema.model import BlobId, BlobRecord, NodeId

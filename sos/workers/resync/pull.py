@@ -31,7 +31,7 @@ from sos.base.reporting.telemetry import log
 from sos.blob.rpc.batch_fetch import WantedBlob
 from sos.blob.rpc.server import receive_ids, split_ids
 from sos.catalog.schema.model import BlobId, NodeId
-from sos.catalog.store.drops import read_fences
+from sos.catalog.store.reading.drops import read_fences
 from sos.workers.resync.protocol import ROUTE, VERIFY_ROUTE, Outcomes, Pulled, as_pieces
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.server import PeerServer
     from sos.blob.store.files import BlobFiles
     from sos.catalog.schema.model import BlobRecord
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.replicas.peers import MemberAddresses
 

@@ -5,14 +5,14 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.reporting.scrub_figures import ScrubFigures
 from sos.base.reporting.telemetry import log
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.workers.scrub.lost_blobs import LostBlobs
 from sos.workers.scrub.state import Position
 
 if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.catalog.schema.model import NodeId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.workers.scrub.state import ScrubStateFile
 

@@ -15,7 +15,7 @@ from sos.base.limits import (
 from sos.base.reporting.telemetry import log
 from sos.base.timing.progress_deadline import progress_timeout
 from sos.blob.store.verify import Checked, Expected, ReplicaState
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.workers.scrub.lost_blobs import LostBlobs, VersionId
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId
     from sos.catalog.schema.replicas.holder_sets import HolderSet
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.replicas.peers import MemberAddresses
     from sos.workers.resync.protocol import Outcomes

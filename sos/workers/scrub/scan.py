@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from sos.base.timing.clock import Clock
     from sos.blob.store.verify import Checker
     from sos.catalog.schema.model import NodeId
-    from sos.catalog.store.views import View
+    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
     from sos.workers.scrub.progress import ScrubProgress
 

@@ -11,7 +11,7 @@ from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.feed.webhooks import WebhookRecord
-from sos.catalog.store.changes import list_deliveries
+from sos.catalog.store.listing.changes import list_deliveries
 from sos.link.jobs import Job, Report
 from sos.service.catalog_access.client import CatalogClient
 from sos.workers.webhooks.attempts import Failure, Message

@@ -20,8 +20,8 @@ from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import Clock
+from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.rules.feed.feed_state import notification_document
-from sos.catalog.rules.lifecycle import is_paused
 from sos.catalog.schema.feed.changes import EventPosition, FeedEntry
 from sos.catalog.schema.feed.minio_rules import (
     REJECTION_STATUSES,
@@ -37,8 +37,8 @@ from sos.catalog.schema.feed.notifications import (
 )
 from sos.catalog.schema.feed.webhooks import Delivery, RecordDelivery, WebhookRecord
 from sos.catalog.schema.tables import DELIVERIES, WEBHOOKS, WHOLE_CLUSTER
-from sos.catalog.store.changes import events_after, events_of_period, oldest_position
-from sos.catalog.store.views import View
+from sos.catalog.store.listing.changes import events_after, events_of_period, oldest_position
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.client import CatalogClient
 from sos.workers.webhooks.attempts import Failure, Message
 

@@ -3,7 +3,7 @@
 import pytest
 
 from sos.catalog.schema.security.identities import IdentityKind
-from sos.s3.access.explain import explain
+from sos.s3.access.reports.explain import explain
 from tests.support.cluster.identity import allow
 from tests.support.s3 import snapshots
 from tests.support.s3.snapshots import EVERYTHING

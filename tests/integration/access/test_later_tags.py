@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from sos.catalog.schema.security.identities import IdentityKind
-from sos.s3.access.explain import explain
+from sos.s3.access.reports.explain import explain
 from tests.support.cluster.identity import allow
 from tests.support.s3.accounts import add_guest
 from tests.support.s3.endpoint import serve

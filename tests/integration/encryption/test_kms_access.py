@@ -15,9 +15,9 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.schema.commands import AdoptMasterKey, RaiseLevel, SetDefaultEncryption
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.config.master_key import MasterKeys
-from sos.s3.access.explain import explain
-from sos.s3.access.prediction import Predictor, Target
-from sos.s3.access.rules_cache import RulesCache
+from sos.s3.access.buckets.rules_cache import RulesCache
+from sos.s3.access.reports.explain import explain
+from sos.s3.access.reports.prediction import Predictor, Target
 from sos.s3.auth.session_token import SessionKind
 from sos.s3.settings import S3Settings
 from tests.support.cluster.encryption import SSE, key_headers

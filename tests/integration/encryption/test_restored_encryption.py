@@ -322,7 +322,7 @@ def test_search_continues_over_many_time_slices(past, monkeypatch):
 
 def test_retries_continue_a_search_that_outlasts_a_request(past, monkeypatch):
     monkeypatch.setattr("sos.s3.http.cooperative._SLICE_S", 0)
-    monkeypatch.setattr("sos.s3.access.rollbacks._REQUEST_S_MAX", 0)
+    monkeypatch.setattr("sos.s3.access.history.rollbacks._REQUEST_S_MAX", 0)
     snapshot_with(past, {"a": KMS, "b": None, "c": KMS})
     deny(past, NOT_KMS, under="other/")
     remove(past, "a", "b", "c")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.config.master_key import MasterKeys
 from tests.support.cluster import backups
 from tests.support.cluster.identity import allow, aws_client, policy

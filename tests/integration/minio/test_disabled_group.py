@@ -7,7 +7,7 @@ import pytest
 from botocore.config import Config
 
 from sos.admin.signing import RANDOM_BYTES, seal_secret
-from sos.s3.access.group_lockout import _LOCKOUT
+from sos.s3.access.principals.group_lockout import _LOCKOUT
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
 from tests.support.cluster.operator import post, run, run_json, succeed

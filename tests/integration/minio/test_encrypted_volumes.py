@@ -10,7 +10,7 @@ import pytest
 
 from sos.base.limits import KIB, MIB
 from sos.minio.volume.model import Unreadable
-from sos.tools.movers.importer.local_store import open_tree
+from sos.tools.movers.importer.sources.local_store import open_tree
 from tests.support.cluster.master_keys import KeyProgram
 from tests.support.cluster.operator import run_process
 from tests.support.s3.conversion import Server, assert_serves, mc, stopped_volume

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 from botocore.exceptions import ClientError
 
-from sos.tools.movers.importer.minio_policy import translate_policy
+from sos.tools.movers.importer.minio.minio_policy import translate_policy
 from tests.support.cluster.identity import allow, aws_client, policy
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.operator import run

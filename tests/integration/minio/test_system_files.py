@@ -12,13 +12,13 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from sos.base.crypto.minio_encryption import unseal_data_key
 from sos.base.errors import SosError
-from sos.tools.movers.importer.local_store import open_tree
-from sos.tools.movers.importer.minio_iam import read_identities
-from sos.tools.movers.importer.minio_system import (
+from sos.tools.movers.importer.minio.minio_iam import read_identities
+from sos.tools.movers.importer.minio.minio_system import (
     bucket_documents,
     effective_documents,
     server_settings,
 )
+from sos.tools.movers.importer.sources.local_store import open_tree
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.objects import until
 from tests.support.s3.minio import outcome, run_script

@@ -15,7 +15,7 @@ from sos.catalog.schema.commands import CreateBucket
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.results import Done
 from sos.catalog.store.reader import CatalogReader, ViewBehind
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.link import CoreLink
 from tests.support.cluster.cores import ROOT, CoreNode, Cores, put_command
 

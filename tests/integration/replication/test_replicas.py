@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from sos.catalog.placement import Placement
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from tests.support.cluster.balancing import is_balanced
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (

@@ -9,8 +9,8 @@ import pytest
 from botocore.config import Config
 
 from sos.catalog.schema.results import KeyPage, Rejection
-from sos.catalog.store import list_objects
 from sos.catalog.store.environment import READERS_MAX
+from sos.catalog.store.listing import list_objects
 from tests.support.s3.endpoint import ACCESS_KEY, SECRET_KEY, serve
 from tests.support.samples.catalog import delete, put
 

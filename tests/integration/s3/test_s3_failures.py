@@ -138,7 +138,7 @@ def test_damage_in_the_catalog_is_reported_and_not_served(
     def damaged(*_: object, **__: object) -> None:
         raise Corruption("table inline, key 00")
 
-    monkeypatch.setattr("sos.catalog.store.views.View.inline_body", damaged)
+    monkeypatch.setattr("sos.catalog.store.reading.views.View.inline_body", damaged)
 
     answer = client.request("GET", f"/{BUCKET}/small")
 

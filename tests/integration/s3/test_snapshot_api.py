@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from sos.catalog.rules.lifecycle import is_paused
+from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.schema.security.identities import IdentityKind
-from sos.s3.access.explain import explain
+from sos.s3.access.reports.explain import explain
 from sos.service.buckets import snapshots as bucket_snapshots
 from tests.support.cluster.identity import allow, policy
 from tests.support.s3 import snapshots

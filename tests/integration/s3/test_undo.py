@@ -7,7 +7,7 @@ import pytest
 from sos.catalog.rules.history.reads import SCAN_ROWS_MAX
 from sos.catalog.schema.snapshots.history_tables import key_digest
 from sos.iam.access_levels import access_policy
-from sos.s3.access.acl import ALL_USERS
+from sos.s3.access.buckets.acl import ALL_USERS
 from tests.support.cluster.identity import allow
 from tests.support.s3 import snapshots
 from tests.support.s3.transactions import copy, delete, element, results, transact

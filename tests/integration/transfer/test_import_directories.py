@@ -13,7 +13,7 @@ import pytest
 
 from sos.base.limits import MIB
 from sos.client import Client
-from sos.tools.movers.importer.copier import VersionImport
+from sos.tools.movers.importer.objects.copier import VersionImport
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.operator import s3_client, succeed
 from tests.support.s3.imports import import_report, problems, run_import, versioned_bucket
@@ -171,7 +171,9 @@ def test_damage_is_named_and_deletes_no_copy(node, s3, tmp_path, flags):
 
 
 def test_writes_of_an_invisible_minio_fail_the_import(node, tmp_path, monkeypatch):
-    monkeypatch.setattr("sos.tools.movers.importer.local_store.running_programs", lambda _: ())
+    monkeypatch.setattr(
+        "sos.tools.movers.importer.sources.local_store.running_programs", lambda _: ()
+    )
     with serve_minio(tmp_path, program=program(NEWEST)) as minio:
         old = minio.client()
         old.create_bucket(Bucket="busy")

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from sos.base.errors import SosError
-from sos.tools.movers.importer.minio_source import read_export
+from sos.tools.movers.importer.minio.minio_source import read_export
 from sos.tools.transfer.pooled_transport import PooledTransport
 from sos.tools.transfer.s3_client import S3Client
 from sos.tools.transfer.s3_settings import settings_from_environment

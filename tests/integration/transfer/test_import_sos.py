@@ -7,7 +7,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from sos.base.errors import SosError
-from sos.tools.movers.importer.comparison import Comparison
+from sos.tools.movers.importer.objects.comparison import Comparison
 from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import http_status, run_json, s3_client

@@ -8,10 +8,10 @@ import pytest
 from sos.base.limits import MIB
 from sos.blob.store.layout import blob_path
 from sos.catalog.placement import Placement
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.commands import BeginHold, EndHold
 from sos.catalog.schema.replicas.placement import SetNodeOut, SetReplicas
-from sos.catalog.store.drops import list_dropped
+from sos.catalog.store.reading.drops import list_dropped
 from sos.workers.replicas.replica_drop import ReplicaDropper, Surplus
 
 _HOLD = b"h" * 16

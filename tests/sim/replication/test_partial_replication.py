@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from sos.catalog.rules import drops
+from sos.catalog.rules.replicas import drops
 from tests.support.node_sim.faults import Fault
 from tests.support.node_sim.schedule import run_plain
 

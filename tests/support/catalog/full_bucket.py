@@ -14,7 +14,7 @@ from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.identities import ChangeIdentities
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.wrapped_keys import next_batch
+from sos.catalog.store.writing.wrapped_keys import next_batch
 from tests.support.catalog.master_keys import BOTH, OLD, encrypted
 from tests.support.samples.catalog import ROOT, delete, put
 from tests.support.samples.codec_cases import ALL_COMMANDS

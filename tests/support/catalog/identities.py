@@ -2,16 +2,16 @@
 
 from dataclasses import replace
 
-from sos.catalog.rules.identity_draft import IdentityDraft
-from sos.catalog.rules.identity_reader import IdentityReader, identity_state
+from sos.catalog.rules.security.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_reader import IdentityReader, identity_state
 from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.security.signers import identity_id, operator_id
-from sos.s3.access.explain import explain
 from sos.s3.access.policy.binding import bind_principals
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.policy.text import normalize_policy
+from sos.s3.access.reports.explain import explain
 from sos.s3.protection.description import describe
 from tests.support.catalog.master_keys import Catalog
 from tests.support.samples.catalog import ROOT, inline_body, put

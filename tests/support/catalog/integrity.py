@@ -5,7 +5,7 @@ from pathlib import Path
 
 from sos.catalog.integrity.audit import audit
 from sos.catalog.store.environment import Transaction, begin, open_writer
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 
 
 def audit_after(path: Path, change: Callable[[Transaction], object] | None = None) -> list[str]:

@@ -5,7 +5,7 @@ from sos.catalog.schema.commands import AdoptMasterKey
 from sos.catalog.schema.model import Encryption, EncryptionMode
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import MASTER_KEYS
-from sos.catalog.store.wrapped_keys import next_batch
+from sos.catalog.store.writing.wrapped_keys import next_batch
 from sos.config.master_key import MasterKeys
 from tests.support.catalog.lifecycle import Harness
 

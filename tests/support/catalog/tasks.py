@@ -7,7 +7,7 @@ from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.model import LockMode, ObjectLock
 from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask, StartRollback, TaskOptions
 from sos.catalog.schema.snapshots.history import CreateSnapshot
-from sos.catalog.store.list_versions import scan_versions
+from sos.catalog.store.listing.list_versions import scan_versions
 from sos.shared.lifecycle_rule import DAY_MS
 from tests.support.samples.catalog import ROOT, delete
 from tests.support.samples.uploads import NOW

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sos.base.errors import SosError
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from tests.support.chaos.cluster import ChaosCluster
 from tests.support.cluster.nodes import TestNode

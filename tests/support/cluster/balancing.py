@@ -3,8 +3,8 @@
 from collections import Counter
 
 from sos.catalog.placement import Placement
-from sos.catalog.rules.placement import placement_policy
-from sos.catalog.store.rebalancing import current_pass
+from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.store.reading.rebalancing import current_pass
 from tests.support.cluster.objects import catalog_view, referenced_blobs, until
 from tests.support.cluster.operator import post
 

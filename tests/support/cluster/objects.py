@@ -22,7 +22,7 @@ from sos.blob.store.layout import FAN_OUT, blob_id_of_name, blob_path
 from sos.blob.store.reader import OpenedFile
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.catalog.store.reader import CatalogReader
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.host.storage.disk import SystemDisk
 from tests.support.cluster.nodes import (
     ROOT_ACCESS_KEY,

@@ -26,7 +26,7 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
-from sos.catalog.store.apply import Entry
+from sos.catalog.store.writing.apply import Entry
 from sos.host.storage.disk import SystemDisk
 from sos.raft import messages as m
 from sos.service.objects.requests import ObjectRef, PutRequest

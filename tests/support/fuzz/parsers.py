@@ -16,8 +16,8 @@ from sos.catalog.schema.model import ObjectLock
 from sos.catalog.schema.security.condition_keys import KEYS
 from sos.catalog.schema.security.condition_keys import Kind as ValueKind
 from sos.minio.volume.model import Fault
-from sos.s3.access.acl import parse_acl_document, render_acl
-from sos.s3.access.bucket_settings import (
+from sos.s3.access.buckets.acl import parse_acl_document, render_acl
+from sos.s3.access.buckets.bucket_settings import (
     parse_block,
     parse_ownership,
     render_block,

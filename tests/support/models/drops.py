@@ -16,7 +16,7 @@ from functools import cache
 from types import SimpleNamespace
 from typing import Final, NamedTuple
 
-from sos.catalog.rules.drops import decide_drop_replicas, refused_gains
+from sos.catalog.rules.replicas.drops import decide_drop_replicas, refused_gains
 from sos.catalog.schema.commands import ReportHolders
 from sos.catalog.schema.model import BlobRecord
 from sos.catalog.schema.replicas.drop_tables import DROP_PROGRESS, DROPPED, Dropped, DropProgress

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 from sos.base.features import LEVEL
 from sos.base.names.node_id import name_of
 from sos.catalog.rules import decide
-from sos.catalog.rules.blob import References, decide_new_blob
-from sos.catalog.rules.drops import drop_progress
+from sos.catalog.rules.replicas.blob import References, decide_new_blob
+from sos.catalog.rules.replicas.drops import drop_progress
 from sos.catalog.rules.view import AddBlob, AddHolder, DeleteRow, ForgetBlob, PutRow, ReplaceBlob
 from sos.catalog.schema.commands import Position, ReportHolders
 from sos.catalog.schema.model import BlobBody, BlobRecord

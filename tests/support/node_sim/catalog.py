@@ -13,7 +13,6 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
-from sos.catalog.store.apply import Entry
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import (
     DATA_FILE,
@@ -24,7 +23,8 @@ from sos.catalog.store.environment import (
     read_pointer,
 )
 from sos.catalog.store.reader import CatalogReader
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
+from sos.catalog.store.writing.apply import Entry
 from tests.support.faults.simdisk import PlannedFault
 from tests.support.raft_sim.workers import LOOP, DiskThreads
 

@@ -20,7 +20,7 @@ from sos.catalog.schema.model import BlobBody, BlobId
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.erasure import AbandonFragments
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.apply import Entry
+from sos.catalog.store.writing.apply import Entry
 from sos.link.position import PositionReader
 from sos.raft import messages as m
 from sos.raft.api import EntryKind, LogEntry, NodeId

@@ -8,7 +8,7 @@ from sos.blob.store.layout import TEMPORARY, blob_id_of_name
 from sos.catalog.integrity.audit import audit
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.catalog.store.catalog_store import verify_snapshot
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from tests.support.faults.simdisk import Inode
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from unittest.mock import patch
 from sos.base.errors import EXIT_DISK
 from sos.blob.store.layout import BEGUN, FAN_OUT, PINS, QUARANTINE, TEMPORARY, blob_path
 from sos.catalog.schema.model import BlobId, FormationRecord
-from sos.catalog.store.apply import Entry
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.writing.apply import Entry
 from sos.cluster.bootstrap.identity import DataDirectory
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config

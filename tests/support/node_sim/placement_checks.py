@@ -19,7 +19,7 @@ from typing import Final
 from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.blob.store.format import file_bytes
 from sos.blob.store.layout import blob_path
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import decode_command, decode_entry
 from sos.catalog.schema.commands import ReportHolders

@@ -11,7 +11,7 @@ from sos.base.features import LEVEL_ERASURE
 from sos.blob.store.layout import blob_id_of_name
 from sos.catalog.schema.replicas.erasure import SetErasure, SetErasureAge
 from sos.catalog.schema.replicas.placement import SetReplicas
-from sos.catalog.store.rebalancing import current_pass
+from sos.catalog.store.reading.rebalancing import current_pass
 from sos.config.model import Config
 from tests.support.node_sim.cluster import Cluster
 from tests.support.node_sim.configuration import CHOICES, VOTERS_MIN, Configuration, scheme_of

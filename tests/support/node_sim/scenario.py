@@ -4,7 +4,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from sos.catalog.schema.model import AccessKeyId, StoredHeaders
-from sos.catalog.store.rebalancing import current_pass
+from sos.catalog.store.reading.rebalancing import current_pass
 from sos.service.objects.requests import ObjectRef, PutRequest
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.placement_faults import PlacedCluster

@@ -21,15 +21,15 @@ from unittest.mock import patch
 from sos.base import features
 from sos.base.errors import SosError
 from sos.base.reporting.telemetry import log
-from sos.catalog.rules import multipart
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.objects import multipart
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.commands import RaiseLevel, SetVersioning
 from sos.catalog.schema.feed.changes import SetFeed
 from sos.catalog.schema.model import AccessKeyId, Stored, Versioning
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted
-from sos.catalog.store import wrapped_keys
+from sos.catalog.store.writing import wrapped_keys
 from sos.cluster.peers.state import REPORT_S
 from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.time import ticker

@@ -33,7 +33,7 @@ from sos.catalog.schema.commands import Command, Operation
 from sos.catalog.schema.model import AccessKeyId, BlobId, FormationRecord, Member, NodeId, RequestId
 from sos.catalog.schema.results import Result
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.config.master_key import MasterKeys
 from sos.host.cpu import event_loop
 from sos.link.protocol import Barrier, MemberState, NodeState

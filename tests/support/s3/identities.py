@@ -6,7 +6,7 @@ import uuid
 from dataclasses import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
-from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, TokenSeal

@@ -25,8 +25,8 @@ from sos.catalog.schema.replicas.erasure import (
     Swap,
 )
 from sos.catalog.schema.replicas.placement import SetRetiring
-from sos.catalog.store.drops import list_dropped
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.drops import list_dropped
+from sos.catalog.store.reading.views import View
 from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import (
     CHECKSUM,

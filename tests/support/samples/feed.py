@@ -5,7 +5,7 @@ from dataclasses import replace
 from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.feed.changes import SetFeed
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.store.changes import read_changes
+from sos.catalog.store.listing.changes import read_changes
 from tests.support.samples.catalog import ROOT, delete
 from tests.support.samples.uploads import NOW
 

@@ -6,7 +6,7 @@ import json
 import msgspec
 
 from sos.base.errors import SosError
-from sos.tools.movers.importer.minio_system import SystemFiles
+from sos.tools.movers.importer.minio.minio_system import SystemFiles
 
 DAMAGED = SosError("damaged")
 KEY = {"secretKey": "the-secret", "status": "on", "expiration": "0001-01-01T00:00:00Z"}

@@ -2,11 +2,11 @@
 
 import json
 
-from sos.s3.access.bucket_settings import Ownership, PublicAccessBlock
+from sos.s3.access.buckets.bucket_settings import Ownership, PublicAccessBlock
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy, with_bindings
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals.principal import principal_of
 
 S3 = "arn:aws:s3:::"
 HOME, OTHER = principal_of("0a" * 32, ""), principal_of("0b" * 32, "")

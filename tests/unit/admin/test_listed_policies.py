@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from sos.admin.stores.rights import rights_of
-from sos.s3.access.rules_index import RulesIndex
+from sos.s3.access.reports.rules_index import RulesIndex
 from tests.support.catalog.identities import Identities
 from tests.support.samples.identities import GROUP, POLICY, USER
 from tests.support.samples.policies import S3, allow, document

@@ -21,8 +21,8 @@ from sos.catalog.schema.records import CatalogState, seal
 from sos.catalog.schema.results import UploadCreated
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import Transaction, begin, open_writer
-from sos.catalog.store.row_reader import RowReader
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.row_reader import RowReader
+from sos.catalog.store.reading.views import View
 from tests.support.catalog.integrity import audit_after as _audit
 from tests.support.samples.catalog import (
     CHECKSUM,

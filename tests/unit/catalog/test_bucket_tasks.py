@@ -61,8 +61,8 @@ from sos.catalog.schema.snapshots.history import (
     TrimHistory,
 )
 from sos.catalog.schema.transaction import CopyKey, KeyCondition
-from sos.catalog.store import list_versions
-from sos.catalog.store.changes import read_changes
+from sos.catalog.store.listing import list_versions
+from sos.catalog.store.listing.changes import read_changes
 from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
 from tests.support.catalog.tasks import (
     LOCK,

@@ -36,7 +36,7 @@ from sos.catalog.schema.records import seal
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.transaction import CopyKey
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.changes import SCAN_ROWS_MAX, NotRecording
+from sos.catalog.store.listing.changes import SCAN_ROWS_MAX, NotRecording
 from tests.support.samples.catalog import (
     MD5,
     ROOT,

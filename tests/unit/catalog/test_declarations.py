@@ -14,7 +14,7 @@ from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.released.versions import Registry, Version
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import begin
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.writing.writer import RowWriter
 from tests.support.samples.catalog import formation
 
 

@@ -12,7 +12,7 @@ from sos.catalog.schema.feed.webhooks import RecordDelivery
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import DELIVERIES
-from sos.catalog.store.changes import newest_position
+from sos.catalog.store.listing.changes import newest_position
 from sos.cluster.monitors.webhooks import DELIVERIES_EXAMINED_MAX, WebhookMonitor
 from tests.support.catalog.lifecycle import Harness
 from tests.support.clock import ManualClock

@@ -23,8 +23,8 @@ from sos.catalog.schema.model import Switch, Versioning
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.snapshots.history import TrimHistory
 from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
-from sos.catalog.store import list_objects, list_past
-from sos.catalog.store.past_rows import merge_past
+from sos.catalog.store.listing import list_objects, list_past
+from sos.catalog.store.reading.past_rows import merge_past
 from tests.support.catalog.history import (
     BUCKET_ID,
     DELETE_BUCKET,

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from sos.catalog.integrity.audit import audit
-from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.commands import (
     AdoptMasterKey,
     CreateAccessKey,

@@ -33,7 +33,7 @@ from sos.catalog.rules.view import Decision, PutBucket
 from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.snapshots.history import CreateSnapshot
-from sos.catalog.store import apply
+from sos.catalog.store.writing import apply
 from tests.support.samples.catalog import ROOT, object_record, put
 from tests.support.samples.uploads import open_catalog
 

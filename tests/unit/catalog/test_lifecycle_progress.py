@@ -9,7 +9,7 @@ from sos.base.features import LEVEL_LARGE_STORES
 from sos.catalog.schema.backups import LifecyclePause, PauseReason
 from sos.catalog.schema.commands import PauseLifecycle, RaiseLevel, ResumeLifecycle
 from sos.catalog.schema.model import Versioning
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.workers import lifecycle
 from tests.support.catalog.lifecycle import Harness, rule
 from tests.support.clock import ManualClock

@@ -7,9 +7,9 @@ import pytest
 
 from sos.catalog.schema.commands import SetVersioning
 from sos.catalog.schema.model import Versioning
-from sos.catalog.store import list_objects
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.list_objects import scan_keys
+from sos.catalog.store.listing import list_objects
+from sos.catalog.store.listing.list_objects import scan_keys
 from sos.s3.documents.listing import open_token
 from tests.support.samples.catalog import ROOT, Log, create_bucket, delete, formation, put, run
 

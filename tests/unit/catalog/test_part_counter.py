@@ -10,9 +10,9 @@ from sos.catalog.schema.commands import DeleteBucket, RaiseLevel
 from sos.catalog.schema.records import seal
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.tables import BUCKET_PART_BYTES, UPLOAD_PART_BYTES, PartBytes
-from sos.catalog.store import part_counter
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import begin, open_writer
+from sos.catalog.store.writing import part_counter
 from tests.support.samples.catalog import ROOT, create_bucket, delete, formation
 from tests.support.samples.uploads import open_catalog
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from sos.base.limits import PART_BYTES_MIN
-from sos.catalog.rules.versions import put_quota_refusal
+from sos.catalog.rules.objects.versions import put_quota_refusal
 from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.commands import (
     DeleteBucket,

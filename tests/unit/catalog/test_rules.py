@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from sos.catalog.rules import decide
-from sos.catalog.rules.conditions import source_allows, write_refusal
+from sos.catalog.rules.objects.conditions import source_allows, write_refusal
 from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import (
     Command,

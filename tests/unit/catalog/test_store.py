@@ -32,7 +32,6 @@ from sos.catalog.schema.commands import Command, CreateBucket, Operation, Report
 from sos.catalog.schema.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.schema.records import decode_inline, encode_inline, seal
 from sos.catalog.schema.results import ForgottenBlob, MemberList, MissingReplica, Rejection
-from sos.catalog.store.blob_writer import BlobRowWriter
 from sos.catalog.store.catalog_store import (
     CatalogStore,
     check_snapshot,
@@ -40,8 +39,9 @@ from sos.catalog.store.catalog_store import (
 )
 from sos.catalog.store.environment import READERS_MAX, begin, read_pointer, used_bytes
 from sos.catalog.store.reader import CatalogReader, ViewBehind
-from sos.catalog.store.views import View
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.views import View
+from sos.catalog.store.writing.blob_writer import BlobRowWriter
+from sos.catalog.store.writing.writer import RowWriter
 from sos.node.core.watchdogs import GatewayWatchdog
 from sos.workers.gc import _unreferenced
 from tests.support.faults import tmpfs
@@ -719,7 +719,7 @@ def test_commit_without_memory_is_not_a_disk_error(
         raise lmdb.MemoryError("mdb_txn_commit: Cannot allocate memory")
 
     with closing(CatalogStore.create(path, formation())) as store:
-        monkeypatch.setattr("sos.catalog.store.apply.Batch.commit", refuse)
+        monkeypatch.setattr("sos.catalog.store.writing.apply.Batch.commit", refuse)
         with pytest.raises(FatalStop) as stopped:
             run(store, Log(), create_bucket())
 

@@ -20,7 +20,7 @@ from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.buckets.bucket_aspects import Deletion, Owner
 from sos.catalog.schema.model import Encryption
 from sos.catalog.schema.tables import TABLES_BY_PREFIX
-from sos.catalog.store.wrapped_keys import SECRET_OF_WRITE
+from sos.catalog.store.writing.wrapped_keys import SECRET_OF_WRITE
 from sos.tools.movers.restore.catalog import copy_rows
 from tests.support.catalog.full_bucket import FullBucket
 from tests.support.catalog.master_keys import BOTH, NEW, OLD, ONLY_NEW

@@ -36,7 +36,7 @@ from sos.catalog.schema.transaction import (
     seen_version,
 )
 from sos.catalog.store.environment import begin
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.writing.writer import RowWriter
 from tests.support.samples.catalog import (
     MD5,
     ROOT,

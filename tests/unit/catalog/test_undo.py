@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from sos.catalog.rules.undo import change_id
+from sos.catalog.rules.objects.undo import change_id
 from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import SetVersioning
 from sos.catalog.schema.model import CopySourceCondition, Encryption, EncryptionMode, Versioning

@@ -28,8 +28,8 @@ from sos.catalog.schema.results import (
     PartRefused,
     Rejection,
 )
-from sos.catalog.store.apply import PAGE_BYTES
 from sos.catalog.store.catalog_store import CatalogStore
+from sos.catalog.store.writing.apply import PAGE_BYTES
 from tests.support.samples.catalog import (
     ROOT,
     Log,

@@ -20,7 +20,7 @@ from sos.catalog.schema.commands import (
     RaiseGcWatermark,
 )
 from sos.catalog.schema.transaction import DeleteKey, Transact
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.requests.prefetch import Prefetcher
 from tests.support.raft_sim.workers import ManualWorker
 from tests.support.samples.catalog import ROOT, Log, blob_id, delete, put
@@ -104,7 +104,7 @@ def test_deletion_prefetches_the_blobs_of_the_parts(tmp_path, command):
 
 
 def test_parts_are_prefetched_before_the_later_entries_that_release_them(tmp_path, monkeypatch):
-    monkeypatch.setattr("sos.catalog.store.upload_writer.PARTS_RELEASED_MAX", 4)
+    monkeypatch.setattr("sos.catalog.store.writing.upload_writer.PARTS_RELEASED_MAX", 4)
     monkeypatch.setattr("sos.cluster.requests.prefetch._PARTS_AHEAD", 8)
     numbers = range(1, 25)
     rows = set()

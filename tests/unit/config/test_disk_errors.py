@@ -22,7 +22,7 @@ from sos.config.loader import load
 from sos.host.storage.disk import SystemDisk
 from sos.tools.movers.conversion.source import Source
 from sos.tools.movers.conversion.state import read_state
-from sos.tools.movers.importer.local_store import _is_converted
+from sos.tools.movers.importer.sources.local_store import _is_converted
 from tests.support.faults.calls import damage_inodes
 
 MINIO_FORMAT = ".minio.sys/format.json"

@@ -81,7 +81,7 @@ def test_journal_index_takes_its_bytes_for_each_kept_entry():
 
 
 def test_retained_rows_reach_their_bounds(tmp_path, monkeypatch):
-    monkeypatch.setattr("sos.catalog.store.apply.DIGEST_EVERY", 8)
+    monkeypatch.setattr("sos.catalog.store.writing.apply.DIGEST_EVERY", 8)
     log = Log()
     with closing(CatalogStore.create(tmp_path, formation(), dedupe_entries=2500)) as store:
         run(store, log, create_bucket())

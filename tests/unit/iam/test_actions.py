@@ -4,7 +4,7 @@ import botocore.session
 import msgspec
 import pytest
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.commands import RevokeAccessKey
 from sos.iam.actions import ACTIONS
 from sos.s3.errors import InvalidAccessKeyId

@@ -17,8 +17,8 @@ ALLOWED = {
     "sos.host.filesystem.lookup: entry",
     "sos.minio.volume.files: entry",
     "sos.tools.movers.conversion.drive_files: entry",
-    "sos.tools.movers.importer.folder_tree: entry",
-    "sos.tools.movers.importer.local_store: entry",
+    "sos.tools.movers.importer.sources.folder_tree: entry",
+    "sos.tools.movers.importer.sources.local_store: entry",
     "sos.tools.transfer.directory_destination: entry",
     # CorruptBodiesMarker
     "sos.node.core.admin_backend: member.storage.corrupt_bodies",

@@ -19,7 +19,7 @@ from sos.catalog.schema.model import AccountId, StoredHeaders, account_number
 from sos.catalog.schema.results import Done, KeyPage, Rejection, Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import READERS_MAX, LmdbError
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.link.protocol import Barrier
 from sos.service.buckets.service import BucketService
 from sos.service.catalog_access.client import CatalogClient

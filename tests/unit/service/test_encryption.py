@@ -15,7 +15,7 @@ from sos.catalog.schema.model import InlineBody
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.encryption import stored_size
 from sos.catalog.schema.security.master_keys import MasterKeyState
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.config.master_key import MasterKeys
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.encryption.blocks import Decryptor

@@ -14,7 +14,7 @@ from sos.blob.rpc.pin_keeper import PinKeeper
 from sos.catalog.schema.commands import RaiseLevel, ReportHolders
 from sos.catalog.schema.replicas.erasure import SetErasure
 from sos.catalog.store.reader import StoreReader
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.link.protocol import NodeState
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.objects.long_reads import LongReads

@@ -27,7 +27,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION
 from sos.catalog.schema.results import Done, Rejection, Result
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.objects.requests import (
     CopyRequest,

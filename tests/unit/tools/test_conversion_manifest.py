@@ -5,9 +5,9 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 from sos.tools.movers.conversion.manifest import Checklist, Manifest
-from sos.tools.movers.importer.listing import SourceVersion
-from sos.tools.movers.importer.local_tree import LocalVersion
-from sos.tools.movers.importer.pairs import Pair
+from sos.tools.movers.importer.objects.pairs import Pair
+from sos.tools.movers.importer.sources.listing import SourceVersion
+from sos.tools.movers.importer.sources.local_tree import LocalVersion
 
 
 def version_of(key, version_id):

@@ -7,9 +7,9 @@ import pytest
 
 from sos.base.errors import SosError
 from sos.base.limits import MIB
-from sos.tools.movers.importer.folder_tree import FolderTree
-from sos.tools.movers.importer.listing import Unlisted
-from sos.tools.movers.importer.minio_iam import read_identities
+from sos.tools.movers.importer.minio.minio_iam import read_identities
+from sos.tools.movers.importer.sources.folder_tree import FolderTree
+from sos.tools.movers.importer.sources.listing import Unlisted
 from tests.support.faults.calls import failing_for
 
 

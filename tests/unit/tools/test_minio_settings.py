@@ -3,8 +3,8 @@
 import pytest
 
 from sos.config.minio_settings import MinioSettings, Target
-from sos.tools.movers.importer.minio_iam import read_identities
-from sos.tools.movers.importer.minio_system import server_settings
+from sos.tools.movers.importer.minio.minio_iam import read_identities
+from sos.tools.movers.importer.minio.minio_system import server_settings
 from tests.support.samples.minio_system import ANN, EVERYONE, FILES, config, stored_config, system
 
 LOCAL = {*ANN, "bob"}

@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from sos.base.errors import SosError
-from sos.tools.movers.importer.minio_iam import read_identities
-from sos.tools.movers.importer.minio_identities import IdentityImport
-from sos.tools.movers.importer.minio_system import bucket_documents, server_settings
+from sos.tools.movers.importer.minio.minio_iam import read_identities
+from sos.tools.movers.importer.minio.minio_identities import IdentityImport
+from sos.tools.movers.importer.minio.minio_system import bucket_documents, server_settings
 from sos.tools.movers.importer.report import IdentityCounts
 from tests.support.samples.minio_system import (
     ANN,

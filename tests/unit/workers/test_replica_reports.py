@@ -12,7 +12,7 @@ from sos.base.errors import Unavailable
 from sos.base.reporting.metrics import Metrics
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.rpc.messages import Status
-from sos.catalog.rules.drops import Fences
+from sos.catalog.rules.replicas.drops import Fences
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.link.protocol import NodeState
 from sos.service.replicas.peers import MemberAddresses

@@ -30,7 +30,7 @@ from sos.blob.store.inventory import SortedIds
 from sos.catalog.schema.commands import RaiseLevel, ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.placement import SetReplicas
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.service.replicas.plan import Conditions
 from sos.workers.inventory.passes import Inventory
 from sos.workers.repair.messages import ResyncMember

@@ -24,7 +24,7 @@ from sos.blob.store.verify import Expected, ReplicaChecker, ReplicaState, check_
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.placement import SetNodeOut
 from sos.catalog.store.catalog_store import CatalogStore
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cli.operations.scrub import describe_progress as progress_of
 from sos.host.storage.disk import SystemDisk, SystemFile
 from sos.s3.protocol.version_ids import version_id

@@ -1,7 +1,7 @@
 """The rules for the registry of webhooks. Pure."""
 
-from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.security.master_keys import secret_refusal
 from sos.catalog.rules.view import CatalogView, Decision, DeleteRow, PutRow, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.webhooks import WEBHOOKS_MAX, PutWebhook, RemoveWebhook, WebhookNames

@@ -9,7 +9,7 @@ A fork replaces nothing, so it shares lost objects like all others.
 """
 
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.model import BlobId, ObjectRecord
 from sos.catalog.schema.snapshots.bucket_tasks import LostObject

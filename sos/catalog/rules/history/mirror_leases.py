@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
-from sos.catalog.rules.bucket import authorized_bucket
+from sos.catalog.rules.buckets.bucket import authorized_bucket
 from sos.catalog.rules.history.leased_snapshots import (
     expired_snapshots,
     leased,

@@ -16,7 +16,7 @@ from typing import Final
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.names.snapshot_names import alias_of
-from sos.catalog.rules.bucket import authorized_bucket
+from sos.catalog.rules.buckets.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.history.website_pin import snapshots_in_use

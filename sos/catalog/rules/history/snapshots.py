@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from sos.catalog.rules.bucket import authorized_bucket
+from sos.catalog.rules.buckets.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import find_snapshot, snapshots_of, state_at
 from sos.catalog.rules.history.trimming import queue_trim, snapshot_removal
 from sos.catalog.rules.history.website_pin import snapshots_in_use

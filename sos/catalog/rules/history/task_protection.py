@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS
-from sos.catalog.rules.encryption_default import has_cluster_default, sharing_refusal
+from sos.catalog.rules.buckets.encryption_default import has_cluster_default, sharing_refusal
 from sos.catalog.rules.history.reads import Difference, is_same_object
+from sos.catalog.rules.objects.versions import default_retention, has_lock, lifecycle
 from sos.catalog.rules.trusted_time import enforced_lock, expiry_time_ms
-from sos.catalog.rules.versions import default_retention, has_lock, lifecycle
 from sos.catalog.rules.view import CatalogView
 from sos.catalog.schema.buckets.lifecycle import first_expiry
 from sos.catalog.schema.buckets.object_lock import is_retained, may_retain

@@ -24,7 +24,7 @@ from sos.catalog.rules.history.task_protection import (
 )
 from sos.catalog.rules.mirror.applying import index_batch, is_revision, place_staged
 from sos.catalog.rules.mirror.settings import with_settings
-from sos.catalog.rules.versions import BucketChange, as_new_version
+from sos.catalog.rules.objects.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, Write
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.feed.changes import Cause

@@ -22,23 +22,23 @@ from itertools import islice
 from typing import Final
 
 from sos.base.limits import TOTAL_BYTES_MAX
-from sos.catalog.rules.bucket import (
+from sos.catalog.rules.buckets.bucket import (
     authorized_bucket,
     decide_create_bucket,
     name_refusal,
     removal_writes,
 )
-from sos.catalog.rules.encryption_default import has_cluster_default
+from sos.catalog.rules.buckets.encryption_default import has_cluster_default
+from sos.catalog.rules.buckets.leading_slash import identities_deny_slash
+from sos.catalog.rules.buckets.lifecycle import decide_pause
+from sos.catalog.rules.buckets.quota import quota_refusal
 from sos.catalog.rules.feed.feed_state import expire_events
-from sos.catalog.rules.fencing import account_of
 from sos.catalog.rules.history.reads import find_snapshot
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch, revert_batch
-from sos.catalog.rules.leading_slash import identities_deny_slash
-from sos.catalog.rules.lifecycle import decide_pause
 from sos.catalog.rules.mirror.applying import end_round
-from sos.catalog.rules.quota import quota_refusal
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.security.fencing import account_of
 from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.rules.view import (
     CatalogView,

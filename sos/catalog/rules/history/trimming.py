@@ -12,7 +12,6 @@ from dataclasses import replace
 from itertools import islice, takewhile
 
 from sos.base.errors import Corruption
-from sos.catalog.rules.blob import References
 from sos.catalog.rules.history.reads import (
     bucket_rows,
     marks_from,
@@ -21,6 +20,7 @@ from sos.catalog.rules.history.reads import (
     spans_after,
 )
 from sos.catalog.rules.registry import rule_for
+from sos.catalog.rules.replicas.blob import References
 from sos.catalog.rules.trusted_time import age_start_ms
 from sos.catalog.rules.view import (
     CatalogView,

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from sos.base.features import LEVEL_TEAMS
 from sos.base.packing import PackingError
-from sos.catalog.rules.bucket import authorized_bucket
+from sos.catalog.rules.buckets.bucket import authorized_bucket
 from sos.catalog.rules.feed.feed_state import setting_writes
 from sos.catalog.rules.history.reads import bucket_at, diff, find_snapshot, snapshots_of
 from sos.catalog.rules.registry import rule_for

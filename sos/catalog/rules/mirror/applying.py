@@ -12,7 +12,7 @@ from sos.catalog.rules.history.reads import Difference
 from sos.catalog.rules.history.trimming import queue_trim
 from sos.catalog.rules.mirror.settings import with_current_epoch
 from sos.catalog.rules.mirror.staging import discard_round, reindex
-from sos.catalog.rules.versions import BucketChange, as_new_version
+from sos.catalog.rules.objects.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, PutRow, Write
 from sos.catalog.schema.buckets.object_lock import may_retain
 from sos.catalog.schema.commands import Position

@@ -11,10 +11,9 @@ documents unmapped, as in level 14.
 from dataclasses import replace
 
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
-from sos.catalog.rules.bucket import name_refusal
+from sos.catalog.rules.buckets.bucket import name_refusal
+from sos.catalog.rules.buckets.leading_slash import copy_slash_obstacle
 from sos.catalog.rules.history.snapshots import add_snapshot, begin_history
-from sos.catalog.rules.leading_slash import copy_slash_obstacle
-from sos.catalog.rules.master_keys import secret_refusal
 from sos.catalog.rules.mirror.reads import existing_bucket, is_applying
 from sos.catalog.rules.mirror.settings import (
     basis_of,
@@ -23,8 +22,9 @@ from sos.catalog.rules.mirror.settings import (
     with_settings,
 )
 from sos.catalog.rules.mirror.staging import discard_round
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.versions import has_lock
+from sos.catalog.rules.security.master_keys import secret_refusal
 from sos.catalog.rules.view import (
     CatalogView,
     Decision,

@@ -4,11 +4,11 @@ from dataclasses import replace
 from itertools import islice
 
 from sos.base.limits import TOTAL_BYTES_MAX
-from sos.catalog.rules.encryption_default import has_cluster_default
+from sos.catalog.rules.buckets.encryption_default import has_cluster_default
 from sos.catalog.rules.history.reads import bucket_rows
 from sos.catalog.rules.mirror.reads import existing_bucket, find_body, staging_mirror
+from sos.catalog.rules.objects.versions import BucketChange, as_new_version, new_marker
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.versions import BucketChange, as_new_version, new_marker
 from sos.catalog.rules.view import (
     AbandonUploads,
     CatalogView,

@@ -2,8 +2,8 @@
 
 The index exists from feature level 10 on, or from the first time that the number of replicas is set
 to a number. It has one row for each blob and one counter for each distinct set of holders, so
-questions about replication need no scan of the blobs. ``sos.catalog.store.holder_index`` maintains
-it.
+questions about replication need no scan of the blobs. ``sos.catalog.store.writing.holder_index``
+maintains it.
 """
 
 import hashlib

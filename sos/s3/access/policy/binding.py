@@ -16,7 +16,7 @@ import json
 import re
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import CANONICAL_ID, CARRIED_POLICY_START, AccountId, account_number
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.policy.model import Policy, PolicyKind, split_arn
@@ -28,7 +28,7 @@ from sos.s3.access.policy.trust import needs_level_16
 from sos.s3.errors import MalformedPolicy
 
 if TYPE_CHECKING:
-    from sos.catalog.store.row_reader import RowReader
+    from sos.catalog.store.reading.row_reader import RowReader
 
 _ACCOUNT_NUMBER: Final = re.compile(r"[0-9]{12}")
 

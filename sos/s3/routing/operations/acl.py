@@ -1,7 +1,7 @@
 """Operations on the ACL of a bucket or an object, and GetBucketPolicyStatus. Pure."""
 
 from sos.base.values import value
-from sos.s3.access.acl import GRANT_HEADERS, parse_acl
+from sos.s3.access.buckets.acl import GRANT_HEADERS, parse_acl
 from sos.s3.errors import InvalidRequest, MissingSecurityHeader
 from sos.s3.protocol.body_plan import BodyPlan, has_body
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare

@@ -3,8 +3,8 @@
 from typing import Final
 
 from sos.base.values import value
-from sos.s3.access.acl import GRANT_HEADERS, parse_acl
-from sos.s3.access.bucket_settings import Ownership
+from sos.s3.access.buckets.acl import GRANT_HEADERS, parse_acl
+from sos.s3.access.buckets.bucket_settings import Ownership
 from sos.s3.documents.object_lock import ENABLED_HEADER
 from sos.s3.errors import InvalidArgument, InvalidBucketName
 from sos.s3.protocol.body_plan import BodyPlan, has_body

@@ -225,7 +225,7 @@ def declare_route(
     )
 
 
-# ``sos.s3.access.bucket_snapshots`` adds the permissions on objects.
+# ``sos.s3.access.history.bucket_snapshots`` adds the permissions on objects.
 _LIST: Final = "s3:listbucket"
 _declare = partial(declare_route, _ARGUMENTS, task="use snapshots")
 _declare(ListSnapshots, "GET sos-snapshots [key] [after] [limit]", READ_SNAPSHOT)

@@ -8,7 +8,7 @@ from sos.base.limits import XML_CONFIG_BYTES_MAX
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.snapshot_names import is_alias
 from sos.base.values import value
-from sos.s3.access.acl import parse_acl
+from sos.s3.access.buckets.acl import parse_acl
 from sos.s3.errors import InvalidArgument, InvalidRequest, NoSuchBucket
 from sos.s3.protocol.body_plan import BodyPlan, plan_document
 from sos.s3.protocol.metadata import parse_storage_class

@@ -17,7 +17,7 @@ from sos.catalog.schema.model import (
     UploadId,
     WriteCondition,
 )
-from sos.s3.access.acl import GRANT_HEADERS
+from sos.s3.access.buckets.acl import GRANT_HEADERS
 from sos.s3.documents.listing import INT32_MAX
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import TAGGING_HEADER, parse_tags

@@ -15,7 +15,7 @@ from sos.catalog.schema.model import (
     StoredHeaders,
     WriteCondition,
 )
-from sos.s3.access.acl import GRANT_HEADERS
+from sos.s3.access.buckets.acl import GRANT_HEADERS
 from sos.s3.documents.attributes import parse_attributes, parse_parts_page
 from sos.s3.documents.object_lock import (
     BYPASS_HEADER,

@@ -7,7 +7,7 @@ from typing import Final
 from sos.base.limits import MIB
 from sos.base.values import value
 from sos.catalog.schema.model import CopySourceCondition
-from sos.s3.access.acl import parse_acl
+from sos.s3.access.buckets.acl import parse_acl
 from sos.s3.errors import (
     FeatureNotImplemented,
     InvalidArgument,

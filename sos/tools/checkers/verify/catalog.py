@@ -26,7 +26,7 @@ from sos.blob.store.verify import Checked, Expected, ReplicaState, check_replica
 from sos.catalog.integrity.audit import audit
 from sos.catalog.integrity.free_pages import check_pages
 from sos.catalog.redundancy import Redundancy
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.catalog_store import check_format, read_boundary
 from sos.catalog.store.environment import (
@@ -36,7 +36,7 @@ from sos.catalog.store.environment import (
     generation_directory,
     read_pointer,
 )
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.cluster.bootstrap.identity import read_identity
 from sos.cluster.schedulers.snapshot_install import is_as_installed
 from sos.host.cpu.scheduling import lower_priority

@@ -7,8 +7,8 @@ The stored commit index lags, so any entry may have been acknowledged, and all a
 from pathlib import Path
 
 from sos.base.limits import DEDUPE_ENTRIES
-from sos.catalog.store.apply import Batch
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
+from sos.catalog.store.writing.apply import Batch
 from sos.cluster.bootstrap.identity import read_identity
 from sos.raft.apply import decode_entry
 from sos.raft.log.unapplied import read_unapplied

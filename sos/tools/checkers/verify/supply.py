@@ -15,7 +15,7 @@ from sos.blob.store.layout import blob_paths
 from sos.blob.store.verify import Expected, ReplicaState, check_replica
 from sos.catalog.schema.model import BlobRecord
 from sos.catalog.store import environment
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.host.process.child import child_command
 from sos.tools.checkers.verify.catalog import blob_directories, blob_records
 from sos.tools.checkers.verify.directory import NotVerifiable, VerifyReport

@@ -42,7 +42,7 @@ from sos.tools.movers.conversion.review import read_digests, review_volume
 from sos.tools.movers.conversion.source import RunningStore, Source, record_conversion
 from sos.tools.movers.conversion.survey import STALE
 from sos.tools.movers.conversion.watch import MinioWatch
-from sos.tools.movers.importer.local_tree import LocalVersion
+from sos.tools.movers.importer.sources.local_tree import LocalVersion
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.runner import run_until_signal
 

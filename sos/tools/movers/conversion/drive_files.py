@@ -20,9 +20,9 @@ from sos.minio.volume.metadata import METADATA_FILE
 from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.minio.volume.reader import versions_on_drive
 from sos.minio.volume.versions import key_of
-from sos.tools.movers.importer.folder_tree import FolderTree
-from sos.tools.movers.importer.local_tree import LocalVersion, local_versions
-from sos.tools.movers.importer.minio_system import FORMER_FILES
+from sos.tools.movers.importer.minio.minio_system import FORMER_FILES
+from sos.tools.movers.importer.sources.folder_tree import FolderTree
+from sos.tools.movers.importer.sources.local_tree import LocalVersion, local_versions
 
 _UUID: Final = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 # The names that MinIO creates below ``.minio.sys``, as an object's folder or as a plain file.

@@ -20,8 +20,8 @@ from itertools import groupby
 from typing import IO, Final
 
 from sos.minio.volume.versions import folder_of
-from sos.tools.movers.importer.local_tree import LocalVersion
-from sos.tools.movers.importer.pairs import Pair
+from sos.tools.movers.importer.objects.pairs import Pair
+from sos.tools.movers.importer.sources.local_tree import LocalVersion
 
 _FINGERPRINT_BYTES: Final = 16
 _SCHEMA: Final = """

@@ -16,17 +16,17 @@ from sos.tools.movers.conversion.request import Request, say
 from sos.tools.movers.conversion.source import Source
 from sos.tools.movers.conversion.state import Record
 from sos.tools.movers.conversion.watch import MinioWatch
-from sos.tools.movers.importer.listing import Unlisted
-from sos.tools.movers.importer.local_store import unfinished_uploads
-from sos.tools.movers.importer.local_tree import LocalVersion
-from sos.tools.movers.importer.minio_iam import read_identities
-from sos.tools.movers.importer.minio_system import (
+from sos.tools.movers.importer.minio.minio_iam import read_identities
+from sos.tools.movers.importer.minio.minio_system import (
     SystemFiles,
     bucket_documents,
     effective_documents,
     server_settings,
 )
 from sos.tools.movers.importer.report import Sample
+from sos.tools.movers.importer.sources.listing import Unlisted
+from sos.tools.movers.importer.sources.local_store import unfinished_uploads
+from sos.tools.movers.importer.sources.local_tree import LocalVersion
 
 # MinIO rewrites these at a start or a login, so a difference in them is no change of identities.
 _REWRITTEN: Final = ("config/iam/format.json", "config/iam/sts/")

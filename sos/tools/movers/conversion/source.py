@@ -19,14 +19,14 @@ from sos.minio.volume.model import SYSTEM_BUCKET, FilesystemMode
 from sos.minio.volume.reader import Volume, is_drive
 from sos.net.address import Address
 from sos.tools.movers.conversion.request import Request
-from sos.tools.movers.importer.folder_tree import FolderTree
-from sos.tools.movers.importer.listing import Unlisted
-from sos.tools.movers.importer.local_store import LocalStore
-from sos.tools.movers.importer.local_tree import DriveTree, LocalVersion, Tree
-from sos.tools.movers.importer.minio_system import SystemFiles, read_settings
+from sos.tools.movers.importer.minio.minio_system import SystemFiles, read_settings
 from sos.tools.movers.importer.options import REPLACEABLE, Options
 from sos.tools.movers.importer.report import Report
 from sos.tools.movers.importer.run import run_import
+from sos.tools.movers.importer.sources.folder_tree import FolderTree
+from sos.tools.movers.importer.sources.listing import Unlisted
+from sos.tools.movers.importer.sources.local_store import LocalStore
+from sos.tools.movers.importer.sources.local_tree import DriveTree, LocalVersion, Tree
 from sos.tools.transfer.bulk_client import BulkClient
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter

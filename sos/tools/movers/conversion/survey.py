@@ -34,12 +34,12 @@ from sos.tools.movers.conversion.source import (
 from sos.tools.movers.conversion.space import DiskNeed, SpaceEstimate
 from sos.tools.movers.conversion.state import Record
 from sos.tools.movers.conversion.store_process import scratch_store
-from sos.tools.movers.importer.kms import KmsMapping
-from sos.tools.movers.importer.listing import Unlisted, is_utf8
-from sos.tools.movers.importer.local_bucket import LocalBucket
-from sos.tools.movers.importer.local_store import unfinished_uploads
-from sos.tools.movers.importer.minio_system import effective_documents, server_settings
+from sos.tools.movers.importer.configuration.kms import KmsMapping
+from sos.tools.movers.importer.minio.minio_system import effective_documents, server_settings
 from sos.tools.movers.importer.report import BucketReport, Kind, Problem, Report
+from sos.tools.movers.importer.sources.listing import Unlisted, is_utf8
+from sos.tools.movers.importer.sources.local_bucket import LocalBucket
+from sos.tools.movers.importer.sources.local_store import unfinished_uploads
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.runner import run_until_signal, yield_to_signals
 

@@ -26,7 +26,7 @@ from sos.minio.volume.model import SYSTEM_BUCKET
 from sos.tools.movers.conversion.request import Request, say
 from sos.tools.movers.conversion.source import effective_settings
 from sos.tools.movers.conversion.state import last_activity_ns
-from sos.tools.movers.importer.local_store import refuse_running_minio
+from sos.tools.movers.importer.sources.local_store import refuse_running_minio
 
 _RUNNING: Final = "MinIO is running on this volume: stop it, and try again"
 _STOP_FILE: Final = "buckets/.heal/mrf/list.bin"

@@ -19,28 +19,28 @@ from sos.s3.protection.comparison import compare
 from sos.service.ingest.messages import BucketInfo, NewBucket, Outcome, Setting
 from sos.shared.differences import Consequence
 from sos.shared.leading_slash import DROP
-from sos.tools.movers.importer.comparison import Comparison
-from sos.tools.movers.importer.copier import VersionImport
-from sos.tools.movers.importer.deletions import apply_deletions, count_deletions
-from sos.tools.movers.importer.inventory import Inventory, State
-from sos.tools.movers.importer.kms import KmsMapping
-from sos.tools.movers.importer.minio_events import carried_rules
-from sos.tools.movers.importer.options import OBJECT_ACLS, Options
-from sos.tools.movers.importer.protection import (
+from sos.tools.movers.importer.configuration.kms import KmsMapping
+from sos.tools.movers.importer.configuration.protection import (
     SourceProtection,
     describe_protection,
     uses_tags,
     with_minio_block,
 )
-from sos.tools.movers.importer.public_grants import withhold_unserved
+from sos.tools.movers.importer.configuration.public_grants import withhold_unserved
+from sos.tools.movers.importer.configuration.settings import SourceSettings, report_event_rules
+from sos.tools.movers.importer.configuration.settings_import import store_settings
+from sos.tools.movers.importer.minio.minio_events import carried_rules
+from sos.tools.movers.importer.objects.comparison import Comparison
+from sos.tools.movers.importer.objects.copier import VersionImport
+from sos.tools.movers.importer.objects.deletions import apply_deletions, count_deletions
+from sos.tools.movers.importer.objects.inventory import Inventory, State
+from sos.tools.movers.importer.objects.scan import Scan
+from sos.tools.movers.importer.objects.version_map import VersionMap
+from sos.tools.movers.importer.options import OBJECT_ACLS, Options
 from sos.tools.movers.importer.report import SETTING_REMEDY, BucketReport, Kind, Report
 from sos.tools.movers.importer.review import Review
-from sos.tools.movers.importer.s3_bucket import S3Bucket
-from sos.tools.movers.importer.scan import Scan
-from sos.tools.movers.importer.settings import SourceSettings, report_event_rules
-from sos.tools.movers.importer.settings_import import store_settings
-from sos.tools.movers.importer.source import SourceBucket, SourceStore
-from sos.tools.movers.importer.version_map import VersionMap
+from sos.tools.movers.importer.sources.s3_bucket import S3Bucket
+from sos.tools.movers.importer.sources.source import SourceBucket, SourceStore
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.protection_writer import ProtectionWriter

@@ -12,7 +12,7 @@ from sos.base.errors import SosError
 from sos.base.text.units import format_count
 from sos.catalog.schema.buckets.bucket_aspects import Aspect
 from sos.shared.differences import Consequence, ProtectionDifference
-from sos.tools.movers.importer.pairs import Pair
+from sos.tools.movers.importer.objects.pairs import Pair
 
 # A conversion reports a lost setting before SOS serves, so the remedy must not assume that it does.
 SETTING_REMEDY: Final = "change it at the source, or set an equivalent once SOS serves"

@@ -7,13 +7,13 @@ from sos.catalog.schema.model import BucketSetting
 from sos.host.shell import join_words
 from sos.service.ingest.messages import BucketInfo
 from sos.shared.differences import Consequence
-from sos.tools.movers.importer.inventory import Inventory
-from sos.tools.movers.importer.object_acls import ObjectAcls
+from sos.tools.movers.importer.configuration.protection import SourceProtection
+from sos.tools.movers.importer.configuration.settings_plan import SettingsPlan
+from sos.tools.movers.importer.objects.inventory import Inventory
+from sos.tools.movers.importer.objects.object_acls import ObjectAcls
 from sos.tools.movers.importer.options import OBJECT_ACLS, Options
-from sos.tools.movers.importer.protection import SourceProtection
 from sos.tools.movers.importer.report import BucketReport
-from sos.tools.movers.importer.settings_plan import SettingsPlan
-from sos.tools.movers.importer.source import SourceBucket
+from sos.tools.movers.importer.sources.source import SourceBucket
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.protection_writer import ProtectionWriter
 

@@ -17,17 +17,17 @@ from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
 from sos.net.address import Address
 from sos.shared.differences import Consequence
 from sos.tools.movers.importer.bucket import BucketImport, Job
-from sos.tools.movers.importer.copier import SourceDown
-from sos.tools.movers.importer.folder_tree import FolderTree
-from sos.tools.movers.importer.listing import SourceBuckets
-from sos.tools.movers.importer.local_store import LocalStore
-from sos.tools.movers.importer.minio_identities import IdentityImport, import_quota
-from sos.tools.movers.importer.minio_keys import AccountKeys, Key, report_difference
-from sos.tools.movers.importer.minio_source import Export
+from sos.tools.movers.importer.minio.minio_identities import IdentityImport, import_quota
+from sos.tools.movers.importer.minio.minio_keys import AccountKeys, Key, report_difference
+from sos.tools.movers.importer.minio.minio_source import Export
+from sos.tools.movers.importer.objects.copier import SourceDown
+from sos.tools.movers.importer.objects.version_map import VersionMap
 from sos.tools.movers.importer.options import Options
 from sos.tools.movers.importer.report import BucketReport, Kind, Problem, Report, Sample
-from sos.tools.movers.importer.source import SourceStore
-from sos.tools.movers.importer.version_map import VersionMap
+from sos.tools.movers.importer.sources.folder_tree import FolderTree
+from sos.tools.movers.importer.sources.listing import SourceBuckets
+from sos.tools.movers.importer.sources.local_store import LocalStore
+from sos.tools.movers.importer.sources.source import SourceStore
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.member_levels import has_member_below, usable_kms_key

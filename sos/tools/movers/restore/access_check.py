@@ -9,7 +9,7 @@ from sos.base.errors import StartRefused
 from sos.base.reporting.log_text import printable
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting, LockMode, ObjectLock, ObjectRecord
-from sos.s3.access.acl import grants_of
+from sos.s3.access.buckets.acl import grants_of
 from sos.s3.protection.limiting import more_open_settings
 from sos.service.ingest.messages import ListedVersion, encode
 from sos.service.ingest.restore_plan import RestorePlan

@@ -28,9 +28,9 @@ from sos.catalog.schema.snapshots.history_tables import (
     MIRROR_LEASES,
     SNAPSHOT_ORDER,
 )
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.net.address import Address
-from sos.s3.access.exposure import exposure_of_settings
+from sos.s3.access.reports.exposure import exposure_of_settings
 from sos.s3.protection.denied_readers import denies_by_holder
 from sos.s3.protection.kms import with_plain_default
 from sos.service.ingest.restore_plan import RestorePlan

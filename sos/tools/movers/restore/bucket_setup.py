@@ -22,7 +22,7 @@ from sos.admin.operations.declaration import Operation, Page
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
-from sos.catalog.rules.versions import has_lock
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.buckets.bucket_aspects import RESTORED_SETTINGS, SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.changes import FeedSetting

@@ -42,11 +42,11 @@ from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPol
 from sos.catalog.schema.security.identity_tables import IDENTITY_INDEX, SEAL_NUMBERS
 from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, NUMBERING, PLACEMENT, WHOLE_CLUSTER
-from sos.catalog.store.apply import CHAIN_BYTES, FORMAT_VERSION
-from sos.catalog.store.blob_writer import BlobRowWriter
-from sos.catalog.store.row_reader import RowReader
-from sos.catalog.store.scans import image_names, images_of
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.row_reader import RowReader
+from sos.catalog.store.reading.scans import image_names, images_of
+from sos.catalog.store.writing.apply import CHAIN_BYTES, FORMAT_VERSION
+from sos.catalog.store.writing.blob_writer import BlobRowWriter
+from sos.catalog.store.writing.writer import RowWriter
 from sos.config.parsers import REGION
 from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.backup.repository import Repository

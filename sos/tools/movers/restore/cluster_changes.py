@@ -5,13 +5,13 @@ from collections.abc import Iterator, Mapping, Set
 
 from sos.catalog.rules.history.schedules import expires_history
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.rules.stored_policies import identity_policies
+from sos.catalog.rules.security.stored_policies import identity_policies
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.feed.notifications import unpack_notifications, webhooks_of
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES, WHOLE_CLUSTER
-from sos.catalog.store.changes import list_deliveries
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.listing.changes import list_deliveries
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.config.restored_settings import restrictions_in
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe

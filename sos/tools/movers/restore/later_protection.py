@@ -18,8 +18,8 @@ from sos.catalog.schema.model import (
     ObjectRecord,
     VersionNumber,
 )
-from sos.s3.access.acl import CANNED, AclPermission, grants_of
-from sos.s3.access.bucket_settings import BLOCK_FLAGS, block_of, ownership_of
+from sos.s3.access.buckets.acl import CANNED, AclPermission, grants_of
+from sos.s3.access.buckets.bucket_settings import BLOCK_FLAGS, block_of, ownership_of
 from sos.s3.access.policy.parser import split_bindings
 from sos.s3.documents.cors import CorsRule, unpack_cors
 from sos.s3.protection.limiting import more_open_settings, within

@@ -10,7 +10,7 @@ from sos.base.text.text_input import split_list
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import CANONICAL_ID, BucketRecord, BucketSetting, ObjectRecord
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.config.minio_settings import CORS_VARIABLE
 from sos.mirror.protection import NEVER_MIRRORED, plan_promotion, plan_removal
 from sos.s3.access.policy.parser import parse_bucket_policy

@@ -16,8 +16,8 @@ from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord, PartRecord
 from sos.catalog.store.environment import Environment, LmdbError, Transaction, begin, open_writer
-from sos.catalog.store.list_objects import rows_under
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.listing.list_objects import rows_under
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.protocol.version_ids import version_id
 from sos.service.ingest.records import parts_of as stored_parts
 from sos.tools.movers.backup.manifest import Manifest

@@ -19,7 +19,7 @@ from sos.base.limits import KIB
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.security.encryption import body_size
-from sos.catalog.store.row_reader import RowReader
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.protection.comparison import lacking_restriction
 from sos.service.ingest.messages import (
     WHOLE_BYTES_MAX,

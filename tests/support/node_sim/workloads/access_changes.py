@@ -9,7 +9,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from sos.base.features import LEVEL_IDENTITIES
-from sos.catalog.rules.identity_draft import IdentityDraft
+from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.results import Done
 from sos.catalog.schema.security.identities import PolicyVersion
 from sos.catalog.schema.security.signers import operator_id

@@ -4,13 +4,13 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from sos.catalog.schema.feed.cursors import CursorExpired
-from sos.catalog.store.changes import read_changes
+from sos.catalog.store.listing.changes import read_changes
 from tests.support.node_sim.workloads.bank import BANK, TOTAL, repeat, total_of
 
 if TYPE_CHECKING:
     from sos.catalog.schema.feed.changes import Event, FeedEntry
-    from sos.catalog.store.changes import ChangePage
-    from sos.catalog.store.views import View
+    from sos.catalog.store.listing.changes import ChangePage
+    from sos.catalog.store.reading.views import View
     from sos.service.services import Services
     from tests.support.node_sim.workloads.clients import Clients
     from tests.support.raft_sim.world import World

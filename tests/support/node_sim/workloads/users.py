@@ -12,8 +12,8 @@ from typing import Final
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.authorize import RequestAuthorization
+from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.evaluation import SharedState
-from sos.s3.access.rules_cache import RulesCache
 from sos.s3.auth.authenticate import Authenticator
 from sos.s3.errors import InvalidAccessKeyId, InvalidToken, SignatureDoesNotMatch
 from sos.s3.settings import S3Settings

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from sos.catalog.rules.drops import drop_progress
+from sos.catalog.rules.replicas.drops import drop_progress
 from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.replicas.drop_tables import DropProgress
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.placement import SetReplicas
-from sos.catalog.store.drops import list_dropped
+from sos.catalog.store.reading.drops import list_dropped
 from tests.support.samples.catalog import NODES, blob_body, blob_id, delete, member, put, run
 from tests.support.samples.uploads import open_catalog
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from sos.base.packing import PackingError, pack, unpack
-from sos.catalog.rules.blob import scheme_on_arrival
+from sos.catalog.rules.replicas.blob import scheme_on_arrival
 from sos.catalog.schema.codec import (
     command_level,
     command_weight,
@@ -16,7 +16,7 @@ from sos.catalog.schema.codec import (
 from sos.catalog.schema.commands import Idempotent, RaiseGcWatermark, RaiseLevel
 from sos.catalog.schema.replicas.erasure import AbandonFragments, SetBucketErasure, SetErasure
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.views import View
+from sos.catalog.store.reading.views import View
 from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import (
     CHECKSUM,

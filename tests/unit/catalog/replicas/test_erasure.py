@@ -9,7 +9,7 @@ import pytest
 
 from sos.base.packing import unpack
 from sos.catalog.integrity.audit import audit
-from sos.catalog.rules.drops import drop_progress
+from sos.catalog.rules.replicas.drops import drop_progress
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.commands import DeleteBucket, RaiseGcWatermark, ReportHolders, SetVersioning
 from sos.catalog.schema.model import Versioning
@@ -26,8 +26,8 @@ from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import begin, open_writer
-from sos.catalog.store.views import View
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.views import View
+from sos.catalog.store.writing.writer import RowWriter
 from sos.service.buckets.erasure_exemption import MarkBlobs, mark_blobs
 from sos.shared.redundancy import Scheme
 from tests.support.samples.catalog import (

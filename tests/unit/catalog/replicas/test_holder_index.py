@@ -18,11 +18,11 @@ from sos.catalog.schema.replicas.holder_sets import (
     indexed_prefix,
 )
 from sos.catalog.schema.replicas.placement import SetReplicas
-from sos.catalog.store import holder_index
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import begin, open_writer
-from sos.catalog.store.views import View
-from sos.catalog.store.writer import RowWriter
+from sos.catalog.store.reading.views import View
+from sos.catalog.store.writing import holder_index
+from sos.catalog.store.writing.writer import RowWriter
 from sos.cluster.recovery.excluded_blobs import count_excluded_blobs
 from tests.support.samples.catalog import (
     NODES,

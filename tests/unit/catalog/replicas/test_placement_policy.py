@@ -6,7 +6,7 @@ import pytest
 
 from sos.base.errors import NewerFormat
 from sos.base.packing import pack
-from sos.catalog.rules.placement import placement_policy
+from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.replicas.placement import (
     NodeCapacity,

@@ -20,7 +20,7 @@ from sos.catalog.schema.feed.cursors import CursorExpired
 from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
 from sos.catalog.schema.feed.webhooks import RecordDelivery
 from sos.catalog.schema.tables import DELIVERIES
-from sos.catalog.store.changes import events_of_period
+from sos.catalog.store.listing.changes import events_of_period
 from sos.cluster.schedulers.feed_expiry import FEEDS_EXAMINED_MAX, FeedExpiry
 from sos.cluster.schedulers.steps import StepRunner
 from sos.cluster.time.trusted_clock import ClusterTime

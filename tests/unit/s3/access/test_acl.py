@@ -2,7 +2,7 @@
 
 import pytest
 
-from sos.s3.access.acl import (
+from sos.s3.access.buckets.acl import (
     ALL_USERS,
     AUTHENTICATED_USERS,
     BUCKET_OWNER,

@@ -25,13 +25,13 @@ from sos.catalog.store.catalog_store import CatalogStore
 from sos.s3.access.policy.binding import bind_principals, shown_policy
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.policy.text import normalize_policy
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals.principal import principal_of
 from sos.s3.errors import MalformedPolicy
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare, has_same_statements
 from sos.s3.protection.description import describe
 from sos.s3.protection.merging import with_denies
-from sos.tools.movers.importer.policy import readable_policy
+from sos.tools.movers.importer.configuration.policy import readable_policy
 from tests.support.catalog.identities import Policies
 from tests.support.samples.catalog import Log, create_bucket, formation, run
 from tests.support.samples.identities import identity

@@ -6,11 +6,11 @@ from typing import get_args
 
 import pytest
 
-from sos.catalog.rules.identity_reader import IdentityReader
+from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import AnyRecord, PolicyVersion
 from sos.catalog.schema.security.identity_tables import TABLE_OF
 from sos.s3.access.decisions import decide
-from sos.s3.access.holders import SignOnHolder, holders_in, holders_of, record_page
+from sos.s3.access.reports.holders import SignOnHolder, holders_in, holders_of, record_page
 from tests.support.catalog.identities import Identities
 from tests.support.samples import identities as samples
 from tests.support.samples.catalog import ROOT

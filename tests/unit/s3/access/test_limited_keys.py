@@ -6,7 +6,7 @@ import pytest
 
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord
 from sos.s3.access.limited_keys import KeyLimitExceeded, allows_key, check_limits, is_limited
-from sos.s3.access.prediction import OPERATIONS, Target, exceeded_limit
+from sos.s3.access.reports.prediction import OPERATIONS, Target, exceeded_limit
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
 from sos.s3.routing.registry import DECLARATIONS

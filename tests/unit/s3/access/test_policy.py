@@ -10,11 +10,11 @@ from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, account_number
 from sos.catalog.schema.security.condition_keys import SEPARATOR, TAG_KEYS
 from sos.s3.access.actions import DECIDED_ACTIONS, Permission, required_permissions
-from sos.s3.access.bucket_settings import BLOCKED, OPEN, Ownership, PublicAccessBlock
+from sos.s3.access.buckets.bucket_settings import BLOCKED, OPEN, Ownership, PublicAccessBlock
 from sos.s3.access.permissions import BucketRules, may, stored_acl
 from sos.s3.access.policy.conditions import parse_conditions
 from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy
-from sos.s3.access.principal import principal_of
+from sos.s3.access.principals.principal import principal_of
 from sos.s3.errors import S3Error
 from tests.support.s3.requests import find_operation, refusal
 from tests.support.samples.catalog import object_record

@@ -8,8 +8,8 @@ import pytest
 
 from sos.catalog.schema.model import BucketSetting, account_number
 from sos.catalog.schema.security.identities import IdentityKind
-from sos.s3.access import public_read
-from sos.s3.access.bucket_settings import BLOCKED
+from sos.s3.access.buckets import public_read
+from sos.s3.access.buckets.bucket_settings import BLOCKED
 from sos.s3.access.policy.binding import bind_trust_policy, shown_policy
 from sos.s3.access.policy.parser import POLICY_BYTES_MAX, parse_bucket_policy, with_bindings
 from sos.s3.errors import MalformedPolicy

@@ -5,9 +5,9 @@ from unittest.mock import patch
 import pytest
 
 from sos.catalog.schema.security.signers import NO_KEY
-from sos.s3.access import rights
 from sos.s3.access.policy.parser import parse_bucket_policy, with_bindings
-from sos.s3.access.rules_index import IndexEntry, RulesIndex, index_entry
+from sos.s3.access.reports import rights
+from sos.s3.access.reports.rules_index import IndexEntry, RulesIndex, index_entry
 from sos.s3.auth.caller import unlimited_key
 from tests.support.samples.policies import (
     ANN,

@@ -5,8 +5,8 @@ from itertools import product
 import botocore.session
 import pytest
 
-from sos.s3.access.acl import parse_acl_document
-from sos.s3.access.bucket_settings import parse_block
+from sos.s3.access.buckets.acl import parse_acl_document
+from sos.s3.access.buckets.bucket_settings import parse_block
 from sos.s3.documents.lifecycle import parse_lifecycle
 from sos.s3.documents.multipart import parse_complete
 from sos.s3.documents.object_lock import parse_legal_hold, parse_lock_configuration, parse_retention

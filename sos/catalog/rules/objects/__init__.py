@@ -1,0 +1,1 @@
+"""The rules for objects, versions, multipart uploads and transactions."""

@@ -1,0 +1,1 @@
+"""The rules for blobs, and for where their replicas and fragments are stored."""

@@ -1,0 +1,1 @@
+"""The rules for access keys, identities, master keys and TLS between nodes."""

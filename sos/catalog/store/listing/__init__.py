@@ -1,0 +1,1 @@
+"""Lists the objects, versions, uploads and changes of a bucket, in pages."""

@@ -1,0 +1,1 @@
+"""The read path: ``views`` shows the catalog at one log position."""

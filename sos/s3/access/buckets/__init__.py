@@ -1,0 +1,1 @@
+"""The access settings of a bucket: ACLs, ownership controls and public access."""

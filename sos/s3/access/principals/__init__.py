@@ -1,0 +1,1 @@
+"""The callers of requests, as policies see them."""
