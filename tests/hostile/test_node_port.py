@@ -21,8 +21,10 @@ from sos.base.limits import MIB
 from sos.base.timing.clock import SystemClock
 from sos.cluster.bootstrap import formation_messages
 from sos.peer import handshake as messages
-from sos.peer.compat.node_frames import SealedFrameWriter
-from sos.peer.compat.node_handshake import (
+from sos.peer.frames import FRAME_HEAD, encode_frame
+from sos.peer.handshake import Claim
+from sos.peer.plain.node_frames import SealedFrameWriter
+from sos.peer.plain.node_handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
@@ -30,8 +32,6 @@ from sos.peer.compat.node_handshake import (
     Handshake,
     SessionKeys,
 )
-from sos.peer.frames import FRAME_HEAD, encode_frame
-from sos.peer.handshake import Claim
 from sos.peer.refusals import RefusalCode
 from sos.raft.messages import decode
 from sos.raft.transport.codec import CHANNEL_FORMATION, CHANNEL_PING, CHANNEL_RAFT

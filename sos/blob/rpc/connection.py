@@ -18,9 +18,9 @@ from sos.blob.rpc.messages import CRC, FRAME_KINDS, HEAD_BYTES_MAX, Frame, encod
 from sos.blob.store.buffer_ledger import NO_HOLD, UNCOUNTED, BufferLedger, Hold
 from sos.blob.store.buffers import aligned_buffer
 from sos.net.tcp import TCP_KEEPIDLE
-from sos.peer.compat import blob as legacy
 from sos.peer.credentials import NodeCredentials
 from sos.peer.frames import FRAME_HEAD, FrameError, FrameReader, encode_frame
+from sos.peer.plain import blob as legacy
 from sos.peer.refusals import HandshakeFailed
 from sos.peer.stream import NoTlsAnswer, PeerStream, Role
 

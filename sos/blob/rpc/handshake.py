@@ -1,7 +1,7 @@
 """Both sides of the blob port's handshake, and its identity rules.
 
 With TLS, the client sends the claim of ``sos.peer.handshake``. Without TLS, the legacy handshake
-in ``sos.peer.compat.blob`` carries the same facts.
+in ``sos.peer.plain.blob`` carries the same facts.
 """
 
 from collections.abc import Callable
@@ -12,9 +12,9 @@ from sos.base.timing.clock import IdSource
 from sos.blob.rpc.connection import BlobConnection
 from sos.catalog.schema.model import NodeId
 from sos.config.cluster_key import KeyRing
-from sos.peer.compat import blob as legacy
 from sos.peer.credentials import NodeCredentials
 from sos.peer.handshake import Acceptance, Claim, Message, Port, decode, encode
+from sos.peer.plain import blob as legacy
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
 Admit = Callable[[NodeId], str | None]

@@ -13,11 +13,11 @@ from sos.base.limits import KIB, MIB, PEER_UNACKED_BYTES_MAX
 from sos.base.values import value
 from sos.net.connection_errors import reason_of
 from sos.net.listener import adopt
-from sos.peer.compat.node_codec import Downgraded, OtherSpelling
-from sos.peer.compat.node_frames import PAYLOAD_BYTES_MAX
 from sos.peer.credentials import NodeCredentials
 from sos.peer.frames import FrameError, FrameReader
 from sos.peer.handshake import Acceptance, Claim, Message
+from sos.peer.plain.node_codec import Downgraded, OtherSpelling
+from sos.peer.plain.node_frames import PAYLOAD_BYTES_MAX
 from sos.peer.refusals import HARMLESS, HandshakeFailed, Refusal, RefusalCode
 from sos.peer.stream import BadRecord, NoTlsAnswer, PeerStream, Role
 from sos.raft.transport.codec import CHANNEL_PING, FrameWriter, NodeCodec, TlsCodec

@@ -25,9 +25,9 @@ from sos.base.timing.slowdown import Slowdown
 from sos.config.cluster_key import KeyRing
 from sos.net.listener import Listener
 from sos.net.resolver import Resolved
-from sos.peer.compat.node_codec import LegacyCodec
 from sos.peer.credentials import NodeCredentials, tls_off_refusal
 from sos.peer.handshake import Claim
+from sos.peer.plain.node_codec import LegacyCodec
 from sos.peer.refusals import Refusal, RefusalCode
 from sos.peer.stream import PeerStream, Role
 from sos.raft.api import NodeId

@@ -48,8 +48,8 @@ from sos.blob.store.layout import BEGUN, PINS, TEMPORARY
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.host.storage.disk import SystemDisk, SystemFile
 from sos.net.tls_state import TlsState
-from sos.peer.compat.blob import Hello, Kind, encode_hello
 from sos.peer.credentials import NodeCredentials
+from sos.peer.plain.blob import Hello, Kind, encode_hello
 from sos.peer.stream import Role
 from tests.support.clock import ManualClock
 from tests.support.cluster.blob_nodes import (

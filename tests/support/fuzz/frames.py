@@ -21,8 +21,8 @@ from sos.cluster.bootstrap import formation_messages
 from sos.cluster.peers import messages
 from sos.cluster.peers.messages import InvalidMessage
 from sos.link import protocol
-from sos.peer.compat import blob as released_blob
 from sos.peer.frames import FrameError
+from sos.peer.plain import blob as released_blob
 from sos.raft import messages as raft_messages
 from sos.raft.messages import MessageRefused
 from sos.s3.http.parser import WireError

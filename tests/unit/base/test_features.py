@@ -45,9 +45,9 @@ from sos.cluster.requests.proposer import Proposer
 from sos.host.storage import atomic_file
 from sos.link.pending import Operations
 from sos.link.protocol import Answer, answer_of
-from sos.peer.compat.blob import Hello, NoCommonVersion, decode_hello, encode_hello
-from sos.peer.compat.node_handshake import MESSAGE_BYTES, NONCE_BYTES, Handshake
 from sos.peer.frames import FrameError
+from sos.peer.plain.blob import Hello, NoCommonVersion, decode_hello, encode_hello
+from sos.peer.plain.node_handshake import MESSAGE_BYTES, NONCE_BYTES, Handshake
 from sos.peer.refusals import HandshakeFailed, RefusalCode
 from sos.raft.log.format import (
     ProgressHint,

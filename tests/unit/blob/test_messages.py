@@ -24,8 +24,8 @@ from sos.blob.rpc.messages import (
     length_max,
 )
 from sos.catalog.schema.model import NodeId
-from sos.peer.compat.blob import Hello, Proofs, Seal, decode_hello, encode_hello
 from sos.peer.frames import FrameError
+from sos.peer.plain.blob import Hello, Proofs, Seal, decode_hello, encode_hello
 
 HELLO = Hello(
     nonce=b"n" * 16,

@@ -15,9 +15,9 @@ from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.messages import CRC, Frame, RequestHead
 from sos.catalog.schema.model import NodeId
 from sos.net.tls_state import TlsState
-from sos.peer.compat.blob import Seal, Seals
 from sos.peer.credentials import NodeCredentials
 from sos.peer.frames import FRAME_HEAD
+from sos.peer.plain.blob import Seal, Seals
 from sos.peer.stream import Role
 
 BLOCK = bytes(MIB)

@@ -9,8 +9,10 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from msgspec import structs
 
 from sos.base.limits import FRAME_BYTES_MAX
-from sos.peer.compat.node_frames import SealedFrameReader, SealedFrameWriter
-from sos.peer.compat.node_handshake import (
+from sos.peer.frames import FrameError
+from sos.peer.handshake import Acceptance, Claim
+from sos.peer.plain.node_frames import SealedFrameReader, SealedFrameWriter
+from sos.peer.plain.node_handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
@@ -18,8 +20,6 @@ from sos.peer.compat.node_handshake import (
     Handshake,
     SessionKeys,
 )
-from sos.peer.frames import FrameError
-from sos.peer.handshake import Acceptance, Claim
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 from sos.raft.epochs import next_epoch
 from sos.raft.transport.codec import CHANNEL_RAFT

@@ -2,8 +2,9 @@
 
 from sos.base.timing.clock import IdSource
 from sos.config.cluster_key import KeyRing
-from sos.peer.compat.node_frames import SealedFrameReader, SealedFrameWriter
-from sos.peer.compat.node_handshake import (
+from sos.peer.handshake import Claim, Message
+from sos.peer.plain.node_frames import SealedFrameReader, SealedFrameWriter
+from sos.peer.plain.node_handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
@@ -11,7 +12,6 @@ from sos.peer.compat.node_handshake import (
     Handshake,
     SessionKeys,
 )
-from sos.peer.handshake import Claim, Message
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 from sos.peer.stream import PeerStream
 
