@@ -15,15 +15,8 @@ from sos.client._errors import (
     TaskRefused,
     UnexpectedResponse,
 )
-from sos.client._snapshots import (
-    Difference,
-    HistoryStatus,
-    LostObject,
-    ProtectionDifference,
-    Snapshot,
-    Snapshots,
-    Task,
-)
+from sos.client._snapshots import Difference, HistoryStatus, Snapshot, Snapshots
+from sos.client._tasks import LostObject, ProtectionDifference, Task
 from sos.client._transactions import (
     Condition,
     Copy,

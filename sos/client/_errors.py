@@ -1,11 +1,10 @@
 """The errors of ``sos.client``. Each is a botocore ``ClientError`` with the usual ``response``."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from botocore.exceptions import ClientError
 
-if TYPE_CHECKING:
-    from sos.client._snapshots import Task
+from sos.client._tasks import Task
 
 
 class _Error(ClientError):  # type: ignore[misc]  # botocore has no types

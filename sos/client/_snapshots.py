@@ -4,13 +4,14 @@ import math
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, Literal
 
 from botocore.exceptions import ClientError
 
 from sos.client._errors import RollbackIncomplete, TaskRefused
+from sos.client._tasks import LostObject, Task, parse_task
 from sos.client._transport import Request, Transport
 
 type _Json = Mapping[str, Any]
@@ -52,41 +53,6 @@ class Difference:
     size: int  # The size in the second state, or that of the deleted object.
     is_lost: bool = False  # The data of the first state's object is known to be lost.
     is_kept: bool = False  # A rollback would therefore keep the second state's object.
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LostObject:
-    """A key whose data in the snapshot is lost."""
-
-    key: str
-    is_kept: bool  # The rollback has left the key's readable object. Otherwise it is unreadable.
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProtectionDifference:
-    """One way in which the result of a task is protected differently from its snapshot."""
-
-    bucket: str
-    aspect: str  # Such as "policy" or "object_locks".
-    consequence: Literal["more_open", "more_deletable", "stricter", "other"]
-    message: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Task:
-    """The progress of a rollback or a fork, counted in keys."""
-
-    kind: Literal["rollback", "fork"]
-    state: Literal["checking", "applying", "cancelling", "done"]
-    target: str  # The bucket that the task writes to.
-    undo_snapshot: str | None  # The state before a rollback.
-    total: int
-    restored: int
-    deleted: int
-    id: str = ""
-    protection_differences: tuple[ProtectionDifference, ...] = ()  # Known once the task is done.
-    lost_count: int = 0
-    lost_objects: tuple[LostObject, ...] = ()  # Known once the task is done.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -236,7 +202,7 @@ class Snapshots:
         row = self._send_write(operation, arguments)
         poll = self._request("GetBucketTask", {"id": row["id"]})
         while not row["error"]:
-            task = _parse_task(row)
+            task = parse_task(row)
             if progress is not None:
                 progress(task)
             if task.state == "done":
@@ -261,25 +227,6 @@ def _parse_snapshot(row: _Json) -> Snapshot:
     return Snapshot(name=row["name"], alias=row["alias"], time=moment, creator=row["creator"])
 
 
-def _parse_task(row: _Json) -> Task:
-    differences = tuple(
-        ProtectionDifference(
-            **{field.name: item[field.name] for field in fields(ProtectionDifference)}
-        )
-        for item in row.get("protection_differences", ())
-    )
-    lost_objects = tuple(
-        LostObject(key=item["key"], is_kept=item["is_kept"]) for item in row.get("lost_objects", ())
-    )
-    row = {
-        "lost_count": 0,  # An older release omits it.
-        **row,
-        "protection_differences": differences,
-        "lost_objects": lost_objects,
-    }
-    return Task(**{field.name: row[field.name] for field in fields(Task)})
-
-
 def _parse_status(document: _Json) -> HistoryStatus:
     window = document["history"] or {}
     schedule = document["schedule"] or {}
@@ -289,5 +236,5 @@ def _parse_status(document: _Json) -> HistoryStatus:
         since=_EPOCH + window["since_ms"] * _MILLISECOND if window else None,
         schedule_every_s=schedule.get("every_s"),
         schedule_keep=schedule.get("keep"),
-        tasks=tuple(map(_parse_task, document["tasks"])),
+        tasks=tuple(map(parse_task, document["tasks"])),
     )
