@@ -1,17 +1,26 @@
-"""The connections of the admin port: their number, their buffers and their deadlines."""
+"""One connection of the admin port: aiohttp's protocol, with bounded buffers and deadlines.
+
+aiohttp buffers pipelined requests without a total limit, waits forever for a client that does not
+read, and logs invalid input. ``Connection`` overrides its hooks, which run in this order:
+
+1. ``connection_made`` for a new client. aiohttp then runs ``start`` as the connection's task.
+2. ``data_received`` for each piece of input. aiohttp parses it, and calls the server's handler for
+   each request, or ``handle_error`` for invalid input.
+3. ``finish_response`` for each response.
+4. ``eof_received`` if the client stops sending, and ``connection_lost`` at the end.
+"""
 
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from operator import attrgetter
 from typing import Final, cast
 
 from aiohttp import web
 from aiohttp.http_exceptions import LineTooLong
 
+from sos.admin.connection_table import ConnectionTable, Slot
 from sos.admin.messages import Response
 from sos.base.reporting.telemetry import log
-from sos.net.connection_limits import choose_evictions, connection_limit
 
 # A browser sends the cookies of every application on the host, whatever its port.
 BROWSER_HEAD_BYTES_MAX: Final = 64 * 1024
@@ -21,53 +30,6 @@ _HEADERS_MAX: Final = 100
 # The bodies of console requests do not count, because they are streamed.
 _KEEP_ALIVE_BYTES_MAX: Final = 128 * 1024
 _IDLE_S_MAX: Final = 60.0  # to receive the head of the next request
-_CONNECTIONS_MAX: Final = 64
-_DESCRIPTOR_SHARE: Final = 8  # connections take at most 1/8 of the process's file descriptors
-
-
-class ConnectionTable:
-    """The open connections with their tasks, least recently served first."""
-
-    def __init__(self) -> None:
-        self._tasks: dict[Connection, asyncio.Task[None]] = {}
-
-    def add(self, connection: Connection, task: asyncio.Task[None]) -> None:
-        """Add a connection. At the limit, evict another, so that a flood cannot lock probes out."""
-        for other in self._tasks:
-            if other.host == connection.host:
-                connection.host_lock = other.host_lock
-                break
-        self._tasks[connection] = task
-        evictable = [other for other in self._tasks if not other.is_protected]
-        slots = max(slot_count() - (len(self._tasks) - len(evictable)), 0)
-        for evicted in choose_evictions(evictable, attrgetter("host"), most=slots):
-            self._tasks.pop(evicted).cancel()
-
-    def protect_transfer(self, connection: Connection) -> None:
-        """Exempt a transfer from eviction, unless half of the slots are exempt already."""
-        if sum(other.is_protected for other in self._tasks) < slot_count() // 2:
-            connection.is_protected = True
-
-    def mark_served(self, connection: Connection) -> None:
-        if connection in self._tasks:
-            self._tasks[connection] = self._tasks.pop(connection)
-
-    def remove(self, connection: Connection) -> None:
-        self._tasks.pop(connection, None)
-
-    def tasks(self) -> list[asyncio.Task[None]]:
-        return [*self._tasks.values()]
-
-    def start_draining(self) -> list[asyncio.Task[None]]:
-        """Close each connection after its response, and return the tasks that owe a response."""
-        for connection in self._tasks:
-            connection.is_draining = True
-        return [task for connection, task in self._tasks.items() if connection.awaits_response]
-
-
-def slot_count() -> int:
-    """The limit for open connections, and also for unfinished TLS handshakes."""
-    return connection_limit(_CONNECTIONS_MAX, share=_DESCRIPTOR_SHARE)
 
 
 class Connection(web.RequestHandler):
@@ -85,22 +47,14 @@ class Connection(web.RequestHandler):
             max_headers=_HEADERS_MAX,
             auto_decompress=False,
         )
-        self.host = ""
-        # All connections of a host share this lock, so each host has one request in the queue of
-        # the rate limit and hosts are served in turn.
-        self.host_lock = asyncio.Lock()
-        # Prevents eviction during a request that may change something, which must get its
-        # response, and during a transfer of a signed-in user.
-        self.is_protected = False
-        self.is_draining = False
+        self.slot = Slot()
         self._table = table
         self._transfer_s_max = transfer_s_max
         self._received_bytes = 0
         self._withheld = b""  # received beyond the limit, and not passed to aiohttp
-        self._progress = 0  # counts reads and completed writes
+        self._transfer_count = 0  # counts reads and completed writes
         self._is_browser = False  # the connection has carried a console request
-        self.awaits_response = False
-        self._is_half_closed = False
+        self._is_half_closed = False  # the client has shut down its sending side
         self._is_lost = asyncio.Event()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -109,7 +63,8 @@ class Connection(web.RequestHandler):
         self._is_tls = transport.get_extra_info("ssl_object") is not None
         # A write waits for its last byte. TLS pauses at its limit, and a socket above its limit.
         transport.set_write_buffer_limits(int(self._is_tls), 0)
-        self.host = (transport.get_extra_info("peername") or ("",))[0].removeprefix("::ffff:")
+        peer = transport.get_extra_info("peername") or ("",)
+        self.slot.host = peer[0].removeprefix("::ffff:")
         super().connection_made(transport)
 
     def connection_lost(self, exc: BaseException | None) -> None:
@@ -124,7 +79,7 @@ class Connection(web.RequestHandler):
         """Serve the connection. It keeps its slot until its last handler has returned."""
         task = asyncio.current_task()
         assert task is not None
-        self._table.add(self, task)
+        self._table.add(self.slot, task)
         try:
             # aiohttp lets some errors escape, such as that for an invalid port in an absolute URL.
             with suppress(Exception):
@@ -134,7 +89,7 @@ class Connection(web.RequestHandler):
                 with suppress(TimeoutError):
                     await asyncio.wait_for(self._is_lost.wait(), self._transfer_s_max)
         finally:
-            self._table.remove(self)
+            self._table.remove(self.slot)
             self.abort()
 
     @contextmanager
@@ -143,34 +98,37 @@ class Connection(web.RequestHandler):
         loop = asyncio.get_running_loop()
         timer: asyncio.TimerHandle
 
-        def check(progress: int, was_waiting: bool) -> None:
+        def check(transfer_count: int, was_waiting: bool) -> None:
+            """Abort if the server has waited for the client since the previous check."""
             nonlocal timer
             transport = self._socket_transport
+            # While the server has paused reading, the missing input is not the client's fault.
             is_paused = not (transport.is_reading() or self._is_half_closed)
             awaits_body = not (is_paused or request.content.is_eof())
             is_waiting = awaits_body or transport.get_write_buffer_size() > 0
-            if was_waiting and is_waiting and progress == self._progress:
+            if was_waiting and is_waiting and transfer_count == self._transfer_count:
                 self.abort()
             else:
-                timer = loop.call_later(stall_s_max, check, self._progress, is_waiting)
+                timer = loop.call_later(stall_s_max, check, self._transfer_count, is_waiting)
 
         self._is_browser = True
-        self._received_bytes -= request.content_length or 0
+        self._received_bytes -= request.content_length or 0  # A streamed body is not buffered.
         if self._withheld:
             self._socket_transport.resume_reading()
             self.data_received(b"")
-        timer = loop.call_later(stall_s_max, check, self._progress, True)
+        timer = loop.call_later(stall_s_max, check, self._transfer_count, True)
         try:
             yield
         finally:
             timer.cancel()
-            self.is_protected = False
+            self.slot.is_protected = False
 
     def data_received(self, data: bytes) -> None:
-        if not (self.awaits_response or self._is_browser):
+        """Pass input to aiohttp up to the connection's limit, and withhold the rest."""
+        if not (self.slot.awaits_response or self._is_browser):
             data = _with_host_header(data)
-        self.awaits_response |= bool(data)
-        self._progress += bool(data)
+        self.slot.awaits_response |= bool(data)
+        self._transfer_count += bool(data)
         data = self._withheld + data
         allowed_bytes = max(2 * _KEEP_ALIVE_BYTES_MAX - self._received_bytes, 0)
         self._withheld = data[allowed_bytes:]
@@ -184,7 +142,7 @@ class Connection(web.RequestHandler):
             self.abort()
 
     def resume_writing(self) -> None:
-        self._progress += 1
+        self._transfer_count += 1
         super().resume_writing()
 
     def eof_received(self) -> bool:  # type: ignore[override]
@@ -194,14 +152,18 @@ class Connection(web.RequestHandler):
         cannot stay half open.
         """
         self._is_half_closed = True
-        return self.awaits_response and not (self._is_browser or self._is_tls)
+        return self.slot.awaits_response and not (self._is_browser or self._is_tls)
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
         """Send a response within the deadline. The second result is True if the client is gone."""
-        self.awaits_response = False
-        if self._is_half_closed or self.is_draining or self._received_bytes > _KEEP_ALIVE_BYTES_MAX:
+        self.slot.awaits_response = False
+        if (
+            self._is_half_closed
+            or self.slot.is_draining
+            or self._received_bytes > _KEEP_ALIVE_BYTES_MAX
+        ):
             resp.force_close()
         try:
             async with asyncio.timeout(self._transfer_s_max):

@@ -15,10 +15,10 @@ from aiohttp import HttpVersion10, HttpVersion11, web
 
 from sos.admin.bulk.frames import PROTOCOL, SESSION_PATH
 from sos.admin.bulk.relay import relay
+from sos.admin.connection_table import ConnectionTable
 from sos.admin.http_connection import (
     BROWSER_HEAD_BYTES_MAX,
     Connection,
-    ConnectionTable,
     encode,
     refusal,
 )
@@ -135,7 +135,7 @@ class HttpServer:
     def mark_authenticated(self, raw: web.BaseRequest) -> None:
         """Protect a console request from eviction until its handler returns."""
         assert isinstance(raw.protocol, Connection)
-        self._connections.protect_transfer(raw.protocol)
+        self._connections.protect_transfer(raw.protocol.slot)
 
     async def _handle(self, raw: web.BaseRequest) -> web.StreamResponse:
         connection = raw.protocol
@@ -153,7 +153,7 @@ class HttpServer:
             log.error("admin.request.bug", exc_info=True)
             connection.abort()  # without a response, the client treats the outcome as unknown
             return refusal(500)
-        self._connections.mark_served(connection)
+        self._connections.mark_served(connection.slot)
         return response
 
     async def _serve_console(
@@ -179,18 +179,18 @@ class HttpServer:
             path=raw.rel_url.raw_path or "/",
             headers={name.lower(): value for name, value in raw.headers.items()},
             body=body,
-            client=connection.host,
+            client=connection.slot.host,
             scheme="http" if tls is None else "https",
             tls_version="" if tls is None else str(tls.version()).removeprefix("TLSv"),
         )
         if self._is_coalesced(request):
             return encode(await self._share(request))
-        await self._wait_for_turn(request, connection.host_lock)
-        connection.is_protected = request.method not in READ_METHODS
+        await self._wait_for_turn(request, connection.slot.host_lock)
+        connection.slot.is_protected = request.method not in READ_METHODS
         try:
             response = await self._handler(request)
         finally:
-            connection.is_protected = False
+            connection.slot.is_protected = False
         if response.status == 200 and _opens_bulk_session(request):
             return await self._serve_bulk(connection, request)
         return encode(response)
@@ -200,15 +200,15 @@ class HttpServer:
         assert self._bulk_socket is not None
         if connection.transport is None:
             raise ConnectionResetError("the client has disconnected")
-        self._connections.protect_transfer(connection)
-        if not connection.is_protected:
+        self._connections.protect_transfer(connection.slot)
+        if not connection.slot.is_protected:
             return encode(error_response(503, "too many transfers are running on this node"))
         try:
             await relay(connection.transport, request, self._bulk_socket)
         except OSError as error:
             return encode(error_response(503, f"cannot reach a gateway: {error.strerror}"))
         finally:
-            connection.is_protected = False
+            connection.slot.is_protected = False
         raise ConnectionResetError("the session has ended")
 
     async def _wait_for_turn(self, request: Request, host_lock: asyncio.Lock) -> None:

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from sos.admin.connection_table import slot_count
 from sos.admin.fallback_server import REQUEST_BYTES_MAX, TLS_FIRST_BYTE, USE_HTTPS
-from sos.admin.http_connection import Connection, slot_count
+from sos.admin.http_connection import Connection
 from sos.net.connection_limits import choose_evictions
 from sos.net.listener import Listener
 from sos.net.tls import Certificate
@@ -76,7 +77,7 @@ class TlsAcceptor:
         context = await self._certificate.context()
         connection = self._new_connection()
         await accept_tls(
-            client, context, connection, lambda: connection.is_protected, lambda _: None
+            client, context, connection, lambda: connection.slot.is_protected, lambda _: None
         )
 
 
