@@ -69,7 +69,7 @@ class _Sites:
     def start_mirror(self) -> None:
         self.new_bucket()
         self.send("PUT", f"/{self.bucket}/{key_of(0)}")
-        self.mirror("add", "--from", self.url)
+        self.mirror("create", "--from", self.url)
         self.mirror("wait")
 
     def wait_visible(self, key: str) -> None:
@@ -185,7 +185,7 @@ def _upload(sites: _Sites, count: int, size_bytes: int) -> None:
 def _copy_with_mirror(sites: _Sites) -> float:
     os.sync()
     start = time.perf_counter()
-    sites.mirror("add", "--from", sites.url)
+    sites.mirror("create", "--from", sites.url)
     sites.wait_visible(key_of(0))
     seconds = time.perf_counter() - start
     sites.mirror("verify")

@@ -137,7 +137,7 @@ def test_a_credential_process_cannot_print_or_prompt(node, tmp_path, shell):
     ("line", "names"),
     [
         ("bucket show \t", "logs photos remote"),
-        ("bucket info S3://p\t", "S3://photos"),
+        ("bucket show S3://p\t", "S3://photos"),
         ("bucket create \t", ""),
         ("watch \t", "logs photos remote"),
         ("trace --bucket l\t", "logs"),

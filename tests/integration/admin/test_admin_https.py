@@ -93,7 +93,7 @@ def test_every_admin_command_works_over_https(plain, tmp_path):
         ("bucket public", "site", ""),
         ("bucket private", "site", ""),
         ("bucket allow-namesakes", "site", ""),
-        ("bucket erasure", "site off", ""),
+        ("bucket erasure", "site disable", ""),
         ("bucket quota", "site --objects 5", ""),
         ("bucket changes enable", "site --keep 1h", ""),
         ("bucket changes show", "site", ""),

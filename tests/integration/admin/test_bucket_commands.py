@@ -63,13 +63,13 @@ def test_info_and_list_show_usage(node, s3):
     upload = s3.create_multipart_upload(Bucket="usage", Key="u")["UploadId"]
     s3.upload_part(Bucket="usage", Key="u", UploadId=upload, PartNumber=1, Body=b"12")
 
-    row = run_json(node, "bucket", "info", "usage")
+    row = run_json(node, "bucket", "show", "usage")
 
     fields = ("objects", "bytes", "versions", "uploads", "upload_bytes", "versioning")
     assert [row[field] for field in fields] == [1, 8, 1, 1, 2, "enabled"]
     del row["settings"], row["access"]
     assert row in run_json(node, "bucket", "list")
-    assert "8 B," in run(node, "bucket", "info", "usage").stdout
+    assert "8 B," in run(node, "bucket", "show", "usage").stdout
     assert "usage" in run(node, "bucket", "list").stdout
 
 
@@ -81,7 +81,7 @@ def test_info_status_and_metrics_show_what_history_retains(node, s3):
     assert console.s3("PUT", "past", query="sos-history&keep-s=7200").status == 204
     s3.delete_object(Bucket="past", Key="a")
 
-    shown = run(node, "bucket", "info", "past").stdout
+    shown = run(node, "bucket", "show", "past").stdout
     assert "1, 5 B retained (logical size), keeps every state for 2h" in shown
     assert "history: 1 snapshot, 5 B retained" in run(node, "status").stdout
     assert metric(node, 'sos_bucket_retained_bytes{bucket="past"') == 5
@@ -270,7 +270,7 @@ def test_concurrent_changes_are_all_kept(node, s3):
     prefixes = [f"p{number}/" for number in range(6)]
     with ThreadPoolExecutor(6) as pool:
         list(pool.map(lambda p: post(node, "/buckets/public", name="race", prefix=p), prefixes))
-    assert sorted(run_json(node, "bucket", "info", "race")["public_prefixes"]) == prefixes
+    assert sorted(run_json(node, "bucket", "show", "race")["public_prefixes"]) == prefixes
 
 
 def test_private_reports_what_is_still_public(node, s3):
@@ -293,7 +293,7 @@ def test_public_does_not_activate_a_blocked_statement(node, s3):
     s3.put_public_access_block(Bucket="dormant", PublicAccessBlockConfiguration=block)
 
     assert "statement 1" in refusal(node, "bucket", "public", "dormant", "--prefix", "a/")
-    assert not run_json(node, "bucket", "info", "dormant")["is_public"]
+    assert not run_json(node, "bucket", "show", "dormant")["is_public"]
 
 
 def test_quota_is_set_extended_and_cleared(node, s3):
@@ -304,7 +304,7 @@ def test_quota_is_set_extended_and_cleared(node, s3):
     assert "0 of 3 objects" in run(node, "bucket", "quota", "small").stdout
     assert error_code(s3.put_object, Bucket="small", Key="a", Body=bytes(1025)) == "QuotaExceeded"
 
-    run_json(node, "bucket", "quota", "small", "--clear")
+    run_json(node, "bucket", "quota", "small", "--disable")
     s3.put_object(Bucket="small", Key="a", Body=bytes(1025))
 
 
@@ -313,16 +313,16 @@ def test_quota_is_set_extended_and_cleared(node, s3):
     [
         *(
             ([verb, "absent"], "no bucket absent")
-            for verb in ("info", "delete", "public", "private")
+            for verb in ("show", "delete", "public", "private")
         ),
-        (["quota", "absent", "--clear"], "no bucket absent"),
+        (["quota", "absent", "--disable"], "no bucket absent"),
         (["create", "Not_A_Name"], "3 to 63"),
         (["create", "orphan", "--account", "nobody"], "no account nobody"),
         (["public", "absent", "--prefix", ""], "--prefix is empty"),
         (["quota", "absent", "--bytes", "lots"], "such as 512MB"),
         (["quota", "absent", "--bytes", "9999999999TB"], "too large"),
         (["quota", "absent", "--objects", "-1"], "whole number"),
-        (["quota", "absent", "--objects", "1", "--clear"], "contradicts"),
+        (["quota", "absent", "--objects", "1", "--disable"], "contradicts"),
     ],
 )
 def test_bad_input_gets_a_clear_message(node, words, expected):

@@ -75,7 +75,7 @@ def test_access_keys_are_replicated(cluster: Cluster) -> None:
     created = _sos(["key", "create", *admin[0], "--json"], **root)
     access = json.loads(created.stdout)["access_key"]
     listed = _sos(["key", "list", *admin[1], "--data", str(cluster.nodes[0].data), "--json"])
-    revoked = _sos(["key", "revoke", *admin[2], access], **root)
+    revoked = _sos(["key", "delete", *admin[2], access], **root)
     again = _sos(["key", "list", *admin[0], "--json"], **root)
 
     rows = {row["access_key"]: row for row in json.loads(listed.stdout)}
@@ -101,7 +101,7 @@ def test_access_keys_are_replicated(cluster: Cluster) -> None:
     ("arguments", "secret", "expected"),
     [
         (["key", "list"], "not-the-root-secret", "not signed with the root secret key"),
-        (["key", "revoke", "NOSUCHKEY"], ROOT_SECRET_KEY, "no such access key"),
+        (["key", "delete", "NOSUCHKEY"], ROOT_SECRET_KEY, "no such access key"),
     ],
 )
 def test_key_errors_are_one_line(

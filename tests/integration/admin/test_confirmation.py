@@ -23,7 +23,7 @@ LOSSES = {
     ),
     "history-off": (
         "bucket history {0} --keep 1h",
-        "bucket history {0} --off",
+        "bucket history {0} --disable",
         "keeps 1 hour of history. Permanently discard all",
         "bucket show {0}",
     ),
@@ -135,7 +135,7 @@ def test_a_schedule_asks_only_if_it_covers_less_time(run):
     run(f"{line} --every 30d --keep 12", terminals=BOTH)
     assert "newest 3," in decline_then_agree(run, f"{line} --every 30d --keep 3", line)
     assert "cover 12 minutes" in decline_then_agree(run, f"{line} --every 1m --keep 12", line)
-    run(f"{line} --off", terminals=BOTH)
+    run(f"{line} --disable", terminals=BOTH)
 
 
 def test_a_bucket_with_uploads_asks_unless_it_is_forced(run, node):

@@ -61,13 +61,13 @@ def test_lower_tolerance_needs_consent(cluster):
 
 def test_figures_follow_an_opt_out_the_encoding_and_the_return_to_replicas(cluster):
     node = cluster.nodes[0]
-    assert run_json(node, "bucket", "erasure", BUCKET, "off")["allows_erasure"] is False
+    assert run_json(node, "bucket", "erasure", BUCKET, "disable")["allows_erasure"] is False
     run(node, "cluster", "set", "erasure-after", "1s")
     assert run_json(node, *SET, "2+1", "--yes")["size_bytes"] == 0
     wait_for(cluster, erasure="2+1", blobs_to_encode=0, encoded_blobs=0)
 
     run(node, "cluster", "set", "erasure-after", "1h")
-    assert run_json(node, "bucket", "erasure", BUCKET, "on")["allows_erasure"] is True
+    assert run_json(node, "bucket", "erasure", BUCKET, "enable")["allows_erasure"] is True
     assert run_json(node, *SET, "2+1")["size_bytes"]
     repeated = run(node, *SET, "2+1").stdout
     assert "nothing was changed" in repeated

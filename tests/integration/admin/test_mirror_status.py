@@ -50,7 +50,7 @@ def test_reports_follow_a_mirror_from_its_first_copy_to_the_loss_of_its_source(t
         assert sites.mirror("set", "photos", "--bandwidth", "1GiB").exit_code == 0
         assert _wait_for(sites.target, "following")["reached_ms"] >= started_ms
         assert f"mirror of photos from {sites.link.url}: following, reached" in _run(node, "status")
-        assert "read-only" in _run(node, "bucket", "info", "photos")
+        assert "read-only" in _run(node, "bucket", "show", "photos")
         assert _findings(node) == []
         assert _gauges(node)["failing"] == 0
 
@@ -74,7 +74,7 @@ def test_reports_follow_a_mirror_from_its_first_copy_to_the_loss_of_its_source(t
         assert node.status()["ready"]
 
         sites.source_s3.create_bucket(Bucket="photos")  # The runbook's steps for a new source.
-        assert sites.mirror("remove", "photos", "--yes").exit_code == 0
+        assert sites.mirror("delete", "photos", "--yes").exit_code == 0
         assert (node.status()["mirrors"], _gauges(node), _findings(node)) == ([], {}, [])
         sites.add("photos", "--adopt", "--force")
         _wait_for(sites.target, "following")

@@ -157,7 +157,7 @@ def test_a_change_is_refused_while_two_clusters_are_named(sites):
     ):
         for line in (
             "snapshot create photos torn",
-            "bucket history photos --off",
+            "bucket history photos --disable",
             "bucket fork photos forked",
             *(() if "--endpoint" in flags else ["bucket delete photos --force"]),
         ):

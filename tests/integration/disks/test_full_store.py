@@ -145,7 +145,7 @@ def test_store_emptied_under_history_takes_uploads_again(tmp_path):
         keys, client = [{"Key": key} for key in fill(node, 15_000)], s3_client(node)
         for start in range(0, len(keys), 1000):
             client.delete_objects(Bucket=BUCKET, Delete={"Objects": keys[start : start + 1000]})
-        run_json(node, "bucket", "history", BUCKET, "--off", "--yes")
+        run_json(node, "bucket", "history", BUCKET, "--disable", "--yes")
 
         body = content("large", 30 * MIB)
         until(lambda: put(node, "large", body) == 200, "the catalog has shrunk", 60)
@@ -180,6 +180,6 @@ def test_doctor_names_what_holds_the_space(tmp_path):
         until(lambda: "taken by other files" in advice(), "doctor counts the files", 60)
         assert f"taken by the history and snapshots of the bucket {BUCKET}" in advice()
         assert f"bucket {BUCKET}" not in json.dumps(node.status())
-        run_json(node, "bucket", "history", BUCKET, "--off", "--yes")
+        run_json(node, "bucket", "history", BUCKET, "--disable", "--yes")
         run_json(node, "snapshot", "delete", BUCKET, "kept", "--yes")
         put_ok(node, "more", content("more", 8 * MIB))

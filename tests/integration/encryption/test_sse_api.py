@@ -383,7 +383,7 @@ def test_bucket_default_encrypts_every_kind_of_write(http, s3, other, cluster, b
     assert {mode_of(each) for each in upload_parts(s3, target, "clear", [b"x"])} == {"sse-s3"}
     assert post_form(http, s3, target, {}).headers[SSE] == "AES256"
     assert mode_of(s3.put_object(**target, **sse_c(KEY))) == "sse-c"
-    assert "SSE-S3 by default" in run(cluster.nodes[2], "bucket", "info", bucket).stdout
+    assert "SSE-S3 by default" in run(cluster.nodes[2], "bucket", "show", bucket).stdout
     s3.delete_bucket_encryption(Bucket=bucket)
     assert failure(other.get_bucket_encryption, Bucket=bucket) == missing
     assert mode_of(other.put_object(**target)) == "clear"
@@ -457,8 +457,8 @@ def test_cluster_default_applies_to_every_bucket(s3, other, cluster, bucket, tar
     assert run_json(node, "encryption", "enable") == {"is_enabled": True}
     try:
         assert mode_of(other.put_object(**target, Body=b"x")) == "sse-s3"
-        assert run_json(cluster.nodes[0], "encryption", "status") == {"is_enabled": True}
-        assert run_json(node, "bucket", "info", bucket)["default_encryption"] == "cluster"
+        assert run_json(cluster.nodes[0], "encryption", "show") == {"is_enabled": True}
+        assert run_json(node, "bucket", "show", bucket)["default_encryption"] == "cluster"
         (rule,) = s3.get_bucket_encryption(Bucket=bucket)["ServerSideEncryptionConfiguration"][
             "Rules"
         ]

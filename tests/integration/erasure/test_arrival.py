@@ -157,9 +157,9 @@ def test_transfers_are_encoded(sites, node, tool, tmp_path):
 @pytest.mark.long
 def test_lost_blobs_return_as_fragments(sites, node, tmp_path):
     assert is_encoded_by_put(node, "encoded", BODY)
-    run_json(node, "bucket", "erasure", BUCKET, "off")
+    run_json(node, "bucket", "erasure", BUCKET, "disable")
     assert not is_encoded_by_put(node, "replicated", BODY)
-    run_json(node, "bucket", "erasure", BUCKET, "on")
+    run_json(node, "bucket", "erasure", BUCKET, "enable")
     sites.target.wait_in_sync(deadline_s=WAIT_S)
     succeed("backup", "create", tmp_path / "backup", *admin(node))
     for lost in (record_of(node, "replicated"), *record_of(node, "encoded").fragments[1:]):
@@ -202,13 +202,13 @@ def test_rejected_uploads_leave_no_fragments(sites, node):
 
     def exempt_meanwhile():
         yield IN_TWO_PARTS
-        run_json(node, "bucket", "erasure", BUCKET, "off")
+        run_json(node, "bucket", "erasure", BUCKET, "disable")
         yield b"!"
 
     with urllib3.PoolManager() as pool:
         length = {"Content-Length": str(len(IN_TWO_PARTS) + 1)}
         reply = pool.request("PUT", url, body=exempt_meanwhile(), headers=length)
-    run_json(node, "bucket", "erasure", BUCKET, "on")
+    run_json(node, "bucket", "erasure", BUCKET, "enable")
 
     assert reply.status == 200
     assert get_settled(node, "late").body == IN_TWO_PARTS + b"!"

@@ -264,7 +264,7 @@ def test_a_revoked_key_sees_no_later_event(cluster, s3, follower, bucket):
     with closing(Call(follower, bucket, ALL_EVENTS, key)) as listener:
         records = listener.records()
         await_waiters(cluster, follower, 2)
-        operate(cluster, "key", "revoke", key.access_key)
+        operate(cluster, "key", "delete", key.access_key)
         s3.put_object(Bucket=bucket, Key="secret", Body=b"")
         assert call.result() == (403, "InvalidAccessKeyId")
         assert list(records) == []

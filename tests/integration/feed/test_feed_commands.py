@@ -50,7 +50,7 @@ def test_enable_status_and_disable(node):
     assert changes(node, "enable", "shown")["keep_s"] == 7 * 86400
     changes(node, "enable", "shown", "--keep", "36h")
     assert changes(node, "enable", "shown")["keep_s"] == 36 * 3600
-    assert "no events" in run(node, "bucket", "changes", "status", "shown").stdout
+    assert "no events" in run(node, "bucket", "changes", "show", "shown").stdout
 
     s3.put_object(Bucket="shown", Key="a")
     s3.put_object_tagging(Bucket="shown", Key="a", Tagging={"TagSet": [{"Key": "t", "Value": ""}]})
@@ -61,8 +61,8 @@ def test_enable_status_and_disable(node):
     feed = changes(node, "status", "shown")
     assert feed["is_enabled"]
     assert "2000" < feed["oldest_event"] <= feed["newest_event"]
-    assert {"name": "shown", **run_json(node, "bucket", "info", "shown")["changes"]} == feed
-    assert "enabled, keeps events for 1d12h" in run(node, "bucket", "info", "shown").stdout
+    assert {"name": "shown", **run_json(node, "bucket", "show", "shown")["changes"]} == feed
+    assert "enabled, keeps events for 1d12h" in run(node, "bucket", "show", "shown").stdout
     assert metric(node, 'sos_feed_keep_seconds{bucket="shown"') == 36 * 3600
     assert metric(node, 'sos_feed_newest_event_timestamp_seconds{bucket="shown"') > 1e9
     assert run(node, "bucket", "changes", "disable", "shown").stdout.endswith(": disabled\n")

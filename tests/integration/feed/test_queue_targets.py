@@ -92,7 +92,7 @@ def name(node, s3):
     s3.create_bucket(Bucket=name)
     yield name
     notify(s3, name)
-    run(node, "webhook", "remove", name)  # This ends the delivery of the events that still wait.
+    run(node, "webhook", "delete", name)  # This ends the delivery of the events that still wait.
 
 
 def secure_broker(kind, tmp_path_factory, certificates):

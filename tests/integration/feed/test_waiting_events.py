@@ -147,7 +147,7 @@ def test_expired_events_of_a_deleted_bucket_stay_a_gap(node, s3, name):
 def test_removing_a_webhook_that_no_rule_names_ends_its_wait_with_a_gap(node, s3, name):
     s3.put_object(Bucket=name, Key="lost")
     notify(s3, name)
-    run_json(node, "webhook", "remove", name)
+    run_json(node, "webhook", "delete", name)
 
     wait_for_status(node, name, lambda row: row["gaps"] == 1 and not row["buckets"])
 

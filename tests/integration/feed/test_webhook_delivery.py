@@ -65,7 +65,7 @@ def subscribe(follower, s3):
     buckets = {}
 
     def create(bucket, rule=None, **urls):
-        added = [run_json(follower, "webhook", "add", name, url) for name, url in urls.items()]
+        added = [run_json(follower, "webhook", "create", name, url) for name, url in urls.items()]
         s3.create_bucket(Bucket=bucket)
         notify(s3, bucket, *urls, **(rule or {}))
         buckets[bucket] = urls
@@ -75,7 +75,7 @@ def subscribe(follower, s3):
     for bucket, names in buckets.items():  # The receiver's port may be used again.
         notify(s3, bucket)
         for name in names:
-            run_json(follower, "webhook", "remove", name)
+            run_json(follower, "webhook", "delete", name)
 
 
 def put(s3, bucket, *keys):
@@ -174,12 +174,12 @@ def test_bad_receivers_do_not_hold_up_a_good_one(follower, s3, subscribe, certif
 def test_events_wait_for_a_removed_webhook_and_go_to_its_new_url(follower, s3, subscribe):
     with Receiver() as old, Receiver() as new:
         subscribe("orphaned", orphaned=old.url)
-        assert run(follower, "webhook", "remove", "orphaned", "--force").exit_code == 0
+        assert run(follower, "webhook", "delete", "orphaned", "--force").exit_code == 0
         put(s3, "orphaned", "a")
         wait_for_status(follower, "orphaned", lambda row: row["last_error"])
         assert "not registered" in findings(follower, "webhook orphaned")[0]["what"]
 
-        secret = run_json(follower, "webhook", "add", "orphaned", new.url)["secret"]
+        secret = run_json(follower, "webhook", "create", "orphaned", new.url)["secret"]
         new.wait_for("a")
 
     assert new.requests[0].is_signed_with(secret)
@@ -231,13 +231,13 @@ def test_deposed_leader_stops_and_the_new_one_delivers(cluster, follower, s3, su
 def test_new_leader_continues_at_the_committed_position(cluster, follower, s3):
     make_bucket(follower)
     with Receiver() as receiver, Receiver(500) as of_deleted:
-        run_json(follower, "webhook", "add", "failover", receiver.url)
+        run_json(follower, "webhook", "create", "failover", receiver.url)
         notify(s3, BUCKET, "failover")
         put_ok(follower, "done", b"")
         receiver.wait_for("done")
         receiver.answer = 500
         put_ok(follower, "pending", b"")
-        run_json(follower, "webhook", "add", "deleted", of_deleted.url)
+        run_json(follower, "webhook", "create", "deleted", of_deleted.url)
         s3.create_bucket(Bucket="deleted")
         notify(s3, "deleted", "deleted")
         put(s3, "deleted", "gone")

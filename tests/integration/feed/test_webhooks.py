@@ -35,7 +35,7 @@ def name(node):
     """The name of a new bucket and of a new webhook."""
     name = f"hook-{next(NUMBERS)}"
     s3_client(node).create_bucket(Bucket=name)
-    run_json(node, "webhook", "add", name, URL)
+    run_json(node, "webhook", "create", name, URL)
     return name
 
 
@@ -63,11 +63,11 @@ def listed(node):
 
 
 def test_add_shows_the_secret_once_and_nothing_else_shows_it_or_the_url(node, tmp_path):
-    added = run_json(node, "webhook", "add", "shown", "-", stdin=f"{URL}\n")
+    added = run_json(node, "webhook", "create", "shown", "-", stdin=f"{URL}\n")
     assert added["arn"] == arn("shown")
     assert len(base64.b64decode(added["secret"].removeprefix("whsec_"))) == 32
     (tmp_path / "secret").write_text(f"{SECRET}\n")
-    given = run(node, "webhook", "add", "given", URL, "--secret-file", str(tmp_path / "secret"))
+    given = run(node, "webhook", "create", "given", URL, "--secret-file", str(tmp_path / "secret"))
     assert given.stdout == f"{arn('given')}\n"
 
     assert listed(node)["shown"]["origin"] == "http://127.0.0.1:9"
@@ -109,7 +109,7 @@ def test_an_eavesdropper_sees_neither_the_url_nor_the_secret(node, tmp_path):
     ],
 )
 def test_invalid_webhook_is_refused_without_quoting_its_url(node, words, message):
-    refused = refusal(node, "webhook", "add", *words, stdin="hidden")
+    refused = refusal(node, "webhook", "create", *words, stdin="hidden")
     assert message in refused
     assert "hidden" not in refused
     assert "bad" not in listed(node)
@@ -152,8 +152,8 @@ def test_secret_of_several_lines_is_refused(node, words):
 
 
 def test_existing_name_needs_replace(node, name):
-    assert "--replace" in refusal(node, "webhook", "add", name, "https://[::1]:9/")
-    run_json(node, "webhook", "add", name, "https://[::1]:9/", "--replace")
+    assert "--replace" in refusal(node, "webhook", "create", name, "https://[::1]:9/")
+    run_json(node, "webhook", "create", name, "https://[::1]:9/", "--replace")
     assert listed(node)[name]["origin"] == "https://[::1]:9"
 
 
@@ -214,22 +214,22 @@ def test_webhook_in_use_is_removed_only_by_force(node, name):
     s3 = s3_client(node)
     configure(s3, name, queue(name))
     assert listed(node)[name]["buckets"] == [name]
-    assert f"is used by {name}" in refusal(node, "webhook", "remove", name)
+    assert f"is used by {name}" in refusal(node, "webhook", "delete", name)
 
-    assert run_json(node, "webhook", "remove", name, "--force")["buckets"] == [name]
+    assert run_json(node, "webhook", "delete", name, "--force")["buckets"] == [name]
     assert name not in listed(node)
     assert configuration_of(s3, name) == queue(name)
-    assert "there is no webhook" in refusal(node, "webhook", "remove", name)
+    assert "there is no webhook" in refusal(node, "webhook", "delete", name)
 
-    run_json(node, "webhook", "add", name, URL)
+    run_json(node, "webhook", "create", name, URL)
     s3.delete_bucket(Bucket=name)
-    assert run_json(node, "webhook", "remove", name)["buckets"] == []
+    assert run_json(node, "webhook", "delete", name)["buckets"] == []
 
 
 def test_restores_call_no_webhook_of_the_original(node, name, tmp_path):
     s3 = s3_client(node)
     configure(s3, name, queue(name))
-    run_json(node, "webhook", "add", "topic", "kafka://user:hidden-password@127.0.0.1:9/topic")
+    run_json(node, "webhook", "create", "topic", "kafka://user:hidden-password@127.0.0.1:9/topic")
     s3.create_bucket(Bucket="deleted")
     configure(s3, "deleted", queue("topic"))
     s3.put_object(Bucket="deleted", Key="waiting")
@@ -256,5 +256,5 @@ def test_restores_call_no_webhook_of_the_original(node, name, tmp_path):
         assert configuration_of(s3_client(new), name) == queue(name)
         wait_for_status(new, "topic", lambda row: "not registered" in (row["last_error"] or ""))
         with Receiver() as receiver:
-            run_json(new, "webhook", "add", "topic", receiver.url)
+            run_json(new, "webhook", "create", "topic", receiver.url)
             receiver.wait_for("waiting")

@@ -47,7 +47,7 @@ def test_secrets_stay_wrapped_and_only_sessions_end_with_a_restore(node, tmp_pat
     key = reader_of_bucket(node, "ann")
     session = session_of(node, key)
     with LoopbackIssuer() as issuer:
-        run_json(node, "issuer", "add", issuer.url, "--audience", "sos")
+        run_json(node, "issuer", "create", issuer.url, "--audience", "sos")
         sign_in = ("enable-sign-in", issuer.url, "--client-id", "sos", "--client-secret-file", "-")
         run_json(node, "issuer", *sign_in, stdin=CLIENT_SECRET)
         run_json(node, "issuer", "set", issuer.url, "--accept-azp", "--internal-url", issuer.url)

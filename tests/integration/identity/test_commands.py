@@ -67,7 +67,7 @@ def test_each_change_takes_effect_for_the_key_of_a_user(sos, connect, name):
         (f"user {{}} {name}", "disable", "enable"),
         (f"user key {{}} {name} {key}", "disable", "enable"),
         (f"group {{}} {name}", "disable", "enable"),
-        (f"group {{}} {name} {name}", "remove", "add"),
+        (f"group {{}} {name} {name}", "remove-user", "add-user"),
         (f"group {{}} {name} read-only", "detach", "attach"),
     ]:
         sos(template.format(take))

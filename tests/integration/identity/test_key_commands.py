@@ -39,7 +39,7 @@ def test_limits_only_narrow_the_policies(node, connect, name, key):
 def test_revocation_is_permanent_and_ends_the_sessions(node, connect, iam, name, key):
     session = connect("s3", connect("sts", key).get_session_token()["Credentials"])
     session.put_object(Bucket=name, Key="a")
-    assert run(node, "key", "revoke", key["AccessKeyId"]).exit_code == 0
+    assert run(node, "key", "delete", key["AccessKeyId"]).exit_code == 0
 
     named = {"UserName": name, "AccessKeyId": key["AccessKeyId"]}
     assert error_code(iam.update_access_key, Status="Active", **named)

@@ -162,7 +162,7 @@ def test_standalone_key_keeps_its_limits(node, iam, connect, name, bucket, root_
     for session in (assume(own, Policy=policy(allow("*"))), own.get_session_token()["Credentials"]):
         assert session["Expiration"].timestamp() <= time.time() + 1800
         assert_reads_only(connect("s3", session), bucket)
-    assert run(node, "key", "revoke", key["AccessKeyId"]).exit_code == 0
+    assert run(node, "key", "delete", key["AccessKeyId"]).exit_code == 0
     assert refused(own) == refused(connect("sts", session)) == "InvalidClientTokenId"
 
 

@@ -52,7 +52,7 @@ def name(node, s3, receiver):
     """The name of a new bucket and of a new webhook."""
     name = f"hook-{next(NUMBERS)}"
     s3.create_bucket(Bucket=name)
-    run_json(node, "webhook", "add", name, receiver.url)
+    run_json(node, "webhook", "create", name, receiver.url)
     return name
 
 
@@ -202,14 +202,14 @@ def test_requests_equal_those_of_minio(node, s3, receiver, token_flags, tmp_path
         settings = {f"MINIO_NOTIFY_WEBHOOK_{name}": text for name, text in target.items()}
         with serve_minio(tmp_path / "minio", settings) as minio:
             expected = requests_for_each_kind_of_change(minio.client(), other)
-    run_json(node, "webhook", "add", "_", receiver.url, *token_flags)
+    run_json(node, "webhook", "create", "_", receiver.url, *token_flags)
     assert requests_for_each_kind_of_change(s3, receiver) == expected
 
 
 def test_token_stays_secret_and_survives_a_key_rotation(
     node, s3, name, receiver, token_flags, tmp_path
 ):
-    replace = ("webhook", "add", name, receiver.url, "--replace")
+    replace = ("webhook", "create", name, receiver.url, "--replace")
     secret = run_json(node, *replace)["secret"]
     for _ in range(2):
         assert run_json(node, *replace, "--keep-secret", *token_flags)["secret"] is None
@@ -235,7 +235,7 @@ def test_token_stays_secret_and_survives_a_key_rotation(
 def test_invalid_token_is_refused(node, receiver, token_flags, tmp_path, token, user, message):
     (tmp_path / "token").write_text(token)
     url = receiver.url.replace("//", f"//{user}")
-    refused = refusal(node, "webhook", "add", "bad", url, *token_flags)
+    refused = refusal(node, "webhook", "create", "bad", url, *token_flags)
     assert message in refused
     assert "hidden" not in refused
 
@@ -249,7 +249,7 @@ def test_a_restore_keeps_rules_skips_and_waiting_events(
         s3.put_object(Bucket=name, Key=key, ContentType="a/b")
     wait_for_status(node, name, lambda row: row["skipped"])
     back_up(node, tmp_path / "backup")
-    run_json(node, "webhook", "remove", name, "--force")
+    run_json(node, "webhook", "delete", name, "--force")
 
     (tmp_path / "new").mkdir()
     with Cluster(tmp_path / "new", count=1) as cluster, Receiver() as other:
@@ -258,7 +258,7 @@ def test_a_restore_keeps_rules_skips_and_waiting_events(
         give_keys(new, MASTER_KEY, NEW_KEY)
         new.origin = ("--listen", address_of(new))
         cluster.start()
-        run_json(new, "webhook", "add", name, other.url, *token_flags)
+        run_json(new, "webhook", "create", name, other.url, *token_flags)
         other.wait_for("waits")
         assert other.requests[0].record["s3"]["object"]["contentType"] == "a/b"
         assert listed(new, name)["skipped"] == 1

@@ -183,7 +183,7 @@ def test_user_of_another_account_gets_no_metrics(node):
     run_json(node, "account", "create", "team")
     document = policy(PROMETHEUS | {"Resource": "*"})
     key = run_json(node, "user", "create", "watcher", "--account", "team")
-    words = ("user", "put-policy", "watcher", "metrics", "-", "--account", "team")
+    words = ("user", "set-policy", "watcher", "metrics", "-", "--account", "team")
     run_json(node, *words, stdin=document)
     store = Store(port=node.s3_port, access_key=key["access_key"], secret_key=key["secret_key"])
     assert "only the root account" in scrape(store.port, token_of(store))[1]

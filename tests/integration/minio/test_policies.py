@@ -323,7 +323,7 @@ def test_names_with_spaces_and_colons(server):
 
 def test_commands_manage_a_user_with_a_space(node, root):
     assert status(root, "PUT add-user?accessKey=my%20app", {"secretKey": SECRET}) == 200
-    for words in (("user", "show"), ("key", "limit", "--access", "read"), ("key", "revoke")):
+    for words in (("user", "show"), ("key", "limit", "--access", "read"), ("key", "delete")):
         done = run(node, *words, "my app")
         assert done.exit_code == 0, done.output
     assert outcome(signed_by(root, "my app").client().list_buckets) == "InvalidAccessKeyId"

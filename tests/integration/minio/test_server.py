@@ -60,7 +60,7 @@ def test_everything_declared_is_in_place_when_the_node_is_live(tmp_path):
         check_console(node)
         assert "n1" in node.exec("status")
         node.exec("user", "create", "app")
-        node.exec("webhook", "add", "by-hand", receiver.url)
+        node.exec("webhook", "create", "by-hand", receiver.url)
         s3.delete_bucket_policy(Bucket="open")
         reading = {"Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::site/*"}
         void = [reading | {"Effect": effect} for effect in ("Allow", "Deny")]

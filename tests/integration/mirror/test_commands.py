@@ -68,7 +68,7 @@ def bucket(sites, clock):
     sites.link.heal()
     sites.link.delay_s = 0
     clock.write_text("0")
-    sites.mirror("remove", "--all", "--yes")
+    sites.mirror("delete", "--all", "--yes")
 
 
 def problems(report):
@@ -117,7 +117,7 @@ def test_add_explains_each_mistake_and_changes_nothing(sites, bucket, tmp_path):
         (f"{bucket} --from {url} --force", "needs --adopt"),
         (f"{bucket} --from {url} --bandwidth fast", "--bandwidth"),
     ]:
-        message = failure(sites, "add", *words.split())
+        message = failure(sites, "create", *words.split())
         assert expected in message
         assert "hidden" not in message
     for key, expected in [
@@ -128,11 +128,11 @@ def test_add_explains_each_mistake_and_changes_nothing(sites, bucket, tmp_path):
         ((sites.key[0], "wrong"), "rejects the secret key"),
         (new_key(sites, "--policy", "read-write"), "SOSMirrorAccess"),
     ]:
-        assert expected in failure(sites, "add", bucket, "--from", url, key=key)
+        assert expected in failure(sites, "create", bucket, "--from", url, key=key)
     sites.target_s3.create_bucket(Bucket=bucket)
-    assert "--adopt" in failure(sites, "add", bucket, "--from", url)
+    assert "--adopt" in failure(sites, "create", bucket, "--from", url)
     sites.link.cut()
-    message = failure(sites, "add", bucket, "--from", url)
+    message = failure(sites, "create", bucket, "--from", url)
     assert "cannot reach the source" in message
     assert "http:// or https://" in message
     assert rows(sites, "list") == []
@@ -141,7 +141,7 @@ def test_add_explains_each_mistake_and_changes_nothing(sites, bucket, tmp_path):
 def test_adopting_from_an_empty_bucket_needs_force(sites, bucket):
     sites.target_s3.create_bucket(Bucket=bucket)
     sites.target_s3.put_object(Bucket=bucket, Key="only-copy")
-    assert "is empty" in failure(sites, "add", bucket, "--adopt", "--from", sites.link.url)
+    assert "is empty" in failure(sites, "create", bucket, "--adopt", "--from", sites.link.url)
     assert rows(sites, "list") == []
     sites.add(bucket, "--adopt", "--force")
     rows(sites, "wait", bucket)
@@ -151,11 +151,11 @@ def test_adopting_from_an_empty_bucket_needs_force(sites, bucket):
 def test_a_bucket_never_follows_its_own_mirror(sites, bucket, tmp_path, request):
     (source,), (target,) = sites.source.nodes, sites.target.nodes
     back = {"node": source, "key": prefix_key(target, bucket, tmp_path)}
-    request.addfinalizer(lambda: sites.mirror("remove", "--all", "--yes", **back))
+    request.addfinalizer(lambda: sites.mirror("delete", "--all", "--yes", **back))
     follow(sites, bucket)
     words = ("--from", target.endpoint, "--adopt", "--force")
-    assert "a mirror of this cluster" in failure(sites, "add", bucket, *words, **back)
-    rows(sites, "add", "--all", *words, **back)
+    assert "a mirror of this cluster" in failure(sites, "create", bucket, *words, **back)
+    rows(sites, "create", "--all", *words, **back)
     assert "nothing was compared" in failure(sites, "verify", "--all", **back)
     sites.target_s3.create_bucket(Bucket=f"{bucket}-own")
     sites.source.wait(lambda: len(rows(sites, "list", **back)) == 2, "the new bucket is found")
@@ -179,7 +179,7 @@ def test_verify_names_the_keys_that_it_could_not_compare(sites, bucket, monkeypa
 
 
 def test_commands_and_routes_need_an_existing_mirror(sites):
-    commands = ("pause", "resume", "wait", "verify", "promote", "remove", "set --bandwidth 0")
+    commands = ("pause", "resume", "wait", "verify", "promote", "delete", "set --bandwidth 0")
     for command in commands:
         assert "no mirror of absent" in failure(sites, *command.split(), "absent")
         assert "no mirrors" in failure(sites, *command.split(), "--all")
@@ -192,7 +192,7 @@ def test_set_changes_the_key_and_the_url_without_a_new_copy(sites, bucket):
     old, new = (new_key(sites, "--policy", "SOSMirrorAccess") for _ in range(2))
     put(sites, bucket, "large", os.urandom(300_000))
     follow(sites, bucket, key=old)
-    assert "the mirror exists" in failure(sites, "add", bucket, "--from", sites.link.url)
+    assert "the mirror exists" in failure(sites, "create", bucket, "--from", sites.link.url)
     assert "secret key" in failure(sites, "set", bucket, "--new-key", key=(new[0], "wrong"))
     before_bytes = sites.link.received_bytes
     rows(sites, "set", bucket, "--new-key", key=new)
@@ -222,7 +222,7 @@ def test_wait_covers_earlier_writes_whatever_the_clocks_say(sites, bucket, clock
     sites.link.heal()
     rows(sites, "wait", bucket, "--timeout", "2m")
     sites.link.cut()
-    assert run_json(sites.target.nodes[0], "bucket", "info", bucket)["objects"] == 1
+    assert run_json(sites.target.nodes[0], "bucket", "show", bucket)["objects"] == 1
 
 
 @pytest.mark.long
@@ -391,8 +391,8 @@ def test_promote_asks_first_and_takes_the_last_writes_and_settings(sites, bucket
 def test_remove_keeps_the_objects_and_frees_the_source(sites, bucket):
     put(sites, bucket, "key")
     follow(sites, bucket)
-    assert "--yes" in failure(sites, "remove", bucket)
-    rows(sites, "remove", bucket, "--yes")
+    assert "--yes" in failure(sites, "delete", bucket)
+    rows(sites, "delete", bucket, "--yes")
     assert "Status" not in sites.target_s3.get_bucket_versioning(Bucket=bucket)
     assert "key" in listing(sites.target_s3, bucket)
     assert source_snapshots(sites, bucket) == []
@@ -423,8 +423,8 @@ def test_all_adopts_and_promotes_every_mirror_that_has_a_copy(sites, bucket, tmp
     run_json(sites.target.nodes[0], "bucket", "quota", full, "--objects", "1")
     put(sites, full, "one")
     put(sites, full, "two")
-    assert "--adopt" in failure(sites, "add", "--all", "--from", sites.link.url, key=key)
-    added = rows(sites, "add", "--all", "--adopt", "--from", sites.link.url, key=key)
+    assert "--adopt" in failure(sites, "create", "--all", "--from", sites.link.url, key=key)
+    added = rows(sites, "create", "--all", "--adopt", "--from", sites.link.url, key=key)
     adopted = {row["bucket"]: bool(row["adopted_snapshot"]) for row in added}
     assert adopted == {"*": False, bucket: False, full: True}
     rows(sites, "set", bucket, "--bandwidth", "1MiB")

@@ -8,7 +8,7 @@ from tests.support.cluster.nodes import MASTER_KEY
 from tests.support.cluster.restores import admin_of, sos
 
 
-@pytest.mark.parametrize("command", ["add", "set"])
+@pytest.mark.parametrize("command", ["create", "set"])
 def test_the_secret_is_sealed_with_the_key_that_became_current(tmp_path, command):
     with two_sites(tmp_path, target_environment={}) as sites:
         (node,) = sites.target.nodes
@@ -20,7 +20,8 @@ def test_the_secret_is_sealed_with_the_key_that_became_current(tmp_path, command
         sites.source_s3.put_object(Bucket="data", Key="key", Body=b"x")
         if command == "set":
             assert (
-                sites.mirror("add", "data", "--from", sites.source.nodes[0].endpoint).exit_code == 0
+                sites.mirror("create", "data", "--from", sites.source.nodes[0].endpoint).exit_code
+                == 0
             )
         give_keys(node, MASTER_KEY, NEW_KEY)
         rotations = []

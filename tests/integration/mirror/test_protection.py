@@ -40,11 +40,11 @@ def bucket(sites):
     put(sites, name, "key")
     yield name
     sites.link.heal()
-    sites.mirror("remove", "--all", "--yes")
+    sites.mirror("delete", "--all", "--yes")
 
 
 def test_a_plain_bucket_passes_every_strict_command(sites, bucket):
-    assert differences(sites, "add", bucket, "--from", sites.link.url, "--strict") == {}
+    assert differences(sites, "create", bucket, "--from", sites.link.url, "--strict") == {}
     rows(sites, "wait", bucket)
     for words in ("verify", "promote --dry-run", "promote --yes"):
         assert differences(sites, *words.split(), bucket, "--strict") == {}
@@ -91,7 +91,7 @@ def test_the_denies_of_the_source_apply_on_the_mirror_as_they_change(sites, buck
     rows(sites, "verify", bucket, "--strict", exit_code=1)
     rows(sites, "set", bucket, "--access", "source")
     assert not namesake.reads(bucket)
-    assert ("policy", "more_open") not in differences(sites, "remove", bucket, "--yes")
+    assert ("policy", "more_open") not in differences(sites, "delete", bucket, "--yes")
     assert not namesake.reads(bucket)
 
 
@@ -131,7 +131,7 @@ def test_a_grant_that_was_revoked_meanwhile_does_not_return(sites, bucket):
 def test_a_dry_run_names_the_missing_users_and_keys_and_changes_nothing(sites, bucket):
     user, stranger = User(sites.source, f"{bucket}-app", bucket), User(sites.source, f"{bucket}-no")
     sites.source_s3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration=EXPIRY)
-    early = differences(sites, "add", bucket, "--from", sites.link.url)
+    early = differences(sites, "create", bucket, "--from", sites.link.url)
     assert user.key[0] in early["identities", "stricter"]
     rows(sites, "wait", bucket)
     sites.link.cut()
@@ -160,7 +160,7 @@ def test_an_adopted_bucket_is_private_until_its_access_is_restored(sites, bucket
     s3.create_bucket(Bucket=bucket)
     put_public_acl(s3, bucket)
     put_policy(s3, bucket, statement("Allow"))
-    added = differences(sites, "add", bucket, "--adopt", "--from", sites.link.url)
+    added = differences(sites, "create", bucket, "--adopt", "--from", sites.link.url)
     assert "--access own" in added["policy", "stricter"]
     rows(sites, "wait", bucket)
     assert (http_status(url), http_status(f"{url}/key")) == (403, 403)
@@ -216,7 +216,7 @@ def test_a_removal_shows_no_idle_lock_and_starts_no_old_rule(sites, bucket):
     sites.add(name, "--adopt")
     rows(sites, "wait", name)
 
-    assert ("object_locks", "more_deletable") in differences(sites, "remove", name, "--yes")
+    assert ("object_locks", "more_deletable") in differences(sites, "delete", name, "--yes")
     assert "ObjectLockMode" not in s3.head_object(Bucket=name, Key="key")
     assert info(sites.target, name)["lifecycle_paused"]
 
@@ -313,7 +313,7 @@ def test_a_mirror_passes_the_protection_of_its_source_on(sites, bucket, tmp_path
     with Cluster(tmp_path, count=1) as third:
         third.start()
         (node,) = third.nodes
-        rows(sites, "add", bucket, "--from", sites.target.nodes[0].endpoint, node=node)
+        rows(sites, "create", bucket, "--from", sites.target.nodes[0].endpoint, node=node)
         rows(sites, "wait", bucket, node=node)
         assert not User(third, bucket, bucket).reads(bucket)
         rows(sites, "promote", bucket, "--yes", node=node)

@@ -42,7 +42,7 @@ def bucket(sites):
     yield name
     sites.link.heal()
     sites.link.alter = bytes
-    sites.mirror("remove", name, "--yes")
+    sites.mirror("delete", name, "--yes")
 
 
 def command(sites, *words):
@@ -529,7 +529,7 @@ def test_an_https_source_needs_its_ca_file(tmp_path):
         sites.source.stop_node(node)
         node.flags += ["--s3-tls-cert", str(certificate), "--s3-tls-key", str(key)]
         sites.source.start()
-        add = "add", "data", "--from", f"https://127.0.0.1:{node.s3_port}"
+        add = "create", "data", "--from", f"https://127.0.0.1:{node.s3_port}"
         refused = sites.mirror(*add)
         assert "not trusted" in f"{refused.output}{refused.exception}"
         command(sites, *add, "--ca-file", str(certificate))

@@ -58,10 +58,10 @@ def test_every_command_names_a_skipped_bucket_even_after_the_source_is_lost(tmp_
         target = sites.target.nodes[0]
         fill(sites)
         sites.key = new_key(sites, "--policy", "SOSMirrorAccess")
-        by_name = sites.mirror("add", "guarded", "--from", sites.link.url)
+        by_name = sites.mirror("create", "guarded", "--from", sites.link.url)
         assert "may not mirror guarded: a Deny" in f"{by_name.output}{by_name.exception}"
 
-        assert_named("add", "--all", "--from", sites.link.url)
+        assert_named("create", "--all", "--from", sites.link.url)
         assert_named("list")
         assert_named("wait", "--all")
         assert_named("verify", "--all")
@@ -93,7 +93,7 @@ def test_skipped_buckets_depend_on_the_key_and_can_be_included(tmp_path):
         succeed(sites, "wait", "--all")
         assert skipped(sites) == {}
 
-        succeed(sites, "remove", "plain", "--yes")
+        succeed(sites, "delete", "plain", "--yes")
         assert "--adopt`" in skipped(sites)["plain"]
         run_json(target, "bucket", "delete", "plain", "--force")
         assert "--all skips plain: its mirror was removed" in succeed(sites, "verify", "--all")
@@ -105,7 +105,7 @@ def test_skipped_buckets_depend_on_the_key_and_can_be_included(tmp_path):
 def test_skipped_bucket_fails_strict_until_the_deny_exempts_the_key(tmp_path):
     with two_sites(tmp_path) as sites:
         fill(sites)
-        strict = sites.mirror("add", "--all", "--from", sites.link.url, "--strict")
+        strict = sites.mirror("create", "--all", "--from", sites.link.url, "--strict")
         assert (strict.exit_code, "buckets without a mirror" in strict.stderr) == (1, True)
 
         policy = json.loads(sites.source_s3.get_bucket_policy(Bucket="guarded")["Policy"])
@@ -123,7 +123,7 @@ def test_source_shows_who_mirrors_it_and_how_far_behind(tmp_path):
         source, cluster_id = sites.source.nodes[0], sites.target.nodes[0].status()["cluster_id"]
 
         def remote():
-            return run_json(source, "bucket", "info", "photos")["mirrored_by"]
+            return run_json(source, "bucket", "show", "photos")["mirrored_by"]
 
         sites.source_s3.create_bucket(Bucket="photos")
         sites.source_s3.put_object(Bucket="photos", Key="large", Body=bytes(4 << 20))
@@ -136,7 +136,7 @@ def test_source_shows_who_mirrors_it_and_how_far_behind(tmp_path):
         line = f"{cluster_id} mirrors photos with the key {ROOT_ACCESS_KEY}: up to date"
         line += ", last recorded contact "
         assert line in run(source, "mirror", "list").stdout
-        assert line in run(source, "bucket", "info", "photos").stdout
+        assert line in run(source, "bucket", "show", "photos").stdout
         assert f"{cluster_id} mirrors 1 bucket: up to date" in run(source, "status").stdout
         assert not any(name in source.admin("/status")[1] for name in ("photos", ROOT_ACCESS_KEY))
         assert run_json(source, "mirror", "list") == []
@@ -146,7 +146,7 @@ def test_source_shows_who_mirrors_it_and_how_far_behind(tmp_path):
         assert remote()[0]["lag_s"] > 0
         sites.link.heal()
         sites.source.wait(lambda: remote()[0]["lag_s"] == 0, "the mirror follows", deadline_s=90)
-        succeed(sites, "remove", "photos", "--yes")
+        succeed(sites, "delete", "photos", "--yes")
         assert remote() == []
 
 
@@ -196,7 +196,7 @@ def test_advice_for_a_secret_in_clear_leaves_no_valid_secret_on_the_disk(tmp_pat
         sites.target.start()
         sites.target.wait(lambda: not findings(node, code), "the secret is encrypted")
         succeed(sites, *finding["do"].split("`")[1].split()[2:])
-        assert run(sites.source.nodes[0], "key", "revoke", old[0]).exit_code == 0
+        assert run(sites.source.nodes[0], "key", "delete", old[0]).exit_code == 0
         succeed(sites, "wait", "--all", "--timeout", "60s")
         sites.target.stop_node(node)
         assert not is_on_disk(sites.key)

@@ -280,7 +280,7 @@ def test_end_of_a_mirror_that_lifts_a_deny_with_a_leading_slash_names_the_user(s
     for node in (source, target):
         deny_with_slash(node, "app")
     follow(sites, BUCKET)
-    found = differences(sites, "remove", BUCKET, "--yes")
+    found = differences(sites, "delete", BUCKET, "--yes")
     assert named(found[OPEN]) == {"app", "KEYOFAPP"}
     assert "stops covering" in found["leading_slash", "more_open"]
 

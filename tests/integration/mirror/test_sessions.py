@@ -125,7 +125,7 @@ def test_issuer_that_the_source_closed_is_more_open_and_this_sites_own_is_a_note
     assert "sign-on group read-write" in differences(sites, "verify", BUCKET)[OPEN]
 
     succeed(source, "issuer", "delete", issuer.url, "--yes")
-    rows(sites, "remove", BUCKET, "--yes")  # A new mirror has never seen the issuer.
+    rows(sites, "delete", BUCKET, "--yes")  # A new mirror has never seen the issuer.
     sites.add(BUCKET, "--adopt")
     rows(sites, "wait", BUCKET)
     with sign_on(target) as own:

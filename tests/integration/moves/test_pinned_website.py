@@ -63,7 +63,7 @@ def test_copy_keeps_the_pin_that_the_move_advised(sites):
     target.start()
     words = ("import", "--from", source.node.endpoint, "--bucket=imported")
     target.run(*words, key=key_of("root"))
-    target.run("mirror", "add", "mirrored", "--from", source.node.endpoint, key=key_of("root"))
+    target.run("mirror", "create", "mirrored", "--from", source.node.endpoint, key=key_of("root"))
     target.run("mirror", "wait", "mirrored")
     for bucket in ("imported", "mirrored"):
         run_as(target, "root", "snapshot", "create", bucket, "v1")
@@ -76,7 +76,7 @@ def test_copy_keeps_the_pin_that_the_move_advised(sites):
     assert not is_off(target, "imported")
 
     # After a failback, the former source's pin is of an outdated release.
-    back = ("mirror", "add", "mirrored", "--from", target.node.endpoint, "--adopt")
+    back = ("mirror", "create", "mirrored", "--from", target.node.endpoint, "--adopt")
     source.run(*back, key=key_of("root"))
     source.run("mirror", "wait", "mirrored")
     source.run("mirror", "promote", "mirrored", "--yes")

@@ -22,7 +22,7 @@ def test_mirror_follows_a_changed_redirect(sites):
     source = source_with_redirect(sites)
     target = sites.new_site()
     target.start()
-    target.run("mirror", "add", "site", "--from", source.node.endpoint, key=key_of("root"))
+    target.run("mirror", "create", "site", "--from", source.node.endpoint, key=key_of("root"))
     target.run("mirror", "wait", "site")
     assert boto_client(target).head_object(**PAGE)["WebsiteRedirectLocation"] == "/one"
     boto_client(source).copy_object(**PAGE, CopySource=PAGE, WebsiteRedirectLocation="/two")

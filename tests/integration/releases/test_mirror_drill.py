@@ -73,7 +73,7 @@ def check_mirrors(source, target):
 
 
 def assert_add_needs_an_upgrade(sites, source_node, target_node):
-    done = sites.mirror("add", "plain", "--from", source_node.endpoint, node=target_node)
+    done = sites.mirror("create", "plain", "--from", source_node.endpoint, node=target_node)
     assert done.exit_code != 0
     assert "upgrade" in f"{done.output} {done.exception}"
     assert not sites.target_s3.list_buckets()["Buckets"]
@@ -90,12 +90,12 @@ def upgrade(sites):
 
     # An upgraded member of the source accepts the key, so the mirror waits for the other members.
     sites.source_s3.create_bucket(Bucket="early")
-    assert sites.mirror("add", "early", "--from", source.nodes[1].endpoint).exit_code == 0
+    assert sites.mirror("create", "early", "--from", source.nodes[1].endpoint).exit_code == 0
     error = until(lambda: run_json(node, "mirror", "list")[0]["error"], "a finding", WAIT_S)
     assert "upgrade" in error
     restart(source, source.nodes[0])
     run_json(node, "mirror", "wait", "early")
-    run_json(node, "mirror", "remove", "early", "--yes")
+    run_json(node, "mirror", "delete", "early", "--yes")
     sites.source_s3.delete_bucket(Bucket="early")
 
 

@@ -134,7 +134,7 @@ def test_history_gives_a_snapshot_after_the_accident(s3, bucket):
     assert "history may hold" in output(f"snapshot find {bucket} absent")
     with pytest.raises(TypeError, match="time zone"):
         snapshots.create("naive", at=datetime.fromisoformat("2027-01-05"))
-    assert output(f"bucket history {bucket} --off --json") == {"history": None}
+    assert output(f"bucket history {bucket} --disable --json") == {"history": None}
 
 
 def test_schedule_is_set_shown_and_ended(s3, empty):
@@ -143,7 +143,7 @@ def test_schedule_is_set_shown_and_ended(s3, empty):
     assert "every 1h30m, keeps 2" in output(f"snapshot schedule {empty}")
     output(f"snapshot schedule {empty} --every 1d --keep 7")
     assert snapshots.status().schedule_keep == 7
-    output(f"snapshot schedule {empty} --off")
+    output(f"snapshot schedule {empty} --disable")
     assert snapshots.status().schedule_every_s is None
 
 
@@ -184,7 +184,7 @@ def test_mistakes_are_explained_and_change_nothing(node, s3, bucket):
         "snapshot rollback B first --prefix '' --yes": "empty",
         "snapshot rollback B first --json": "--yes",
         "snapshot schedule B --every 1h": "--keep",
-        "bucket history B --keep 1d --off": "contradicts",
+        "bucket history B --keep 1d --disable": "contradicts",
         "bucket fork B new --snapshot ''": "empty",
         "bucket fork B B": "BucketAlready",
     }.items():

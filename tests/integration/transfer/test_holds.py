@@ -173,7 +173,7 @@ def test_pauses_are_independent_and_visible_without_harming_health(cluster):
     # In a new cluster's first second, a follower lacks the leader's table and its peers' probes.
     cluster.wait(lambda: run(node, "doctor").exit_code == 0, "doctor finds no problem")
     run_json(node, "lifecycle", "pause")
-    assert run_json(other, "bucket", "info", BUCKET)["lifecycle_paused"] == "cluster"
+    assert run_json(other, "bucket", "show", BUCKET)["lifecycle_paused"] == "cluster"
     run_json(node, "lifecycle", "pause", BUCKET)
     assert "paused in the whole cluster" in run(node, "status").stdout
     notes = [each for each in run_json(node, "doctor") if "paused" in each["what"]]
@@ -182,7 +182,7 @@ def test_pauses_are_independent_and_visible_without_harming_health(cluster):
     left = run_json(other, "lifecycle", "resume")
     assert left["cluster"] is None
     assert [(row["name"], row["reason"]) for row in left["buckets"]] == [(BUCKET, "operator")]
-    assert f"sos lifecycle resume {BUCKET}" in run(node, "lifecycle", "status").stdout
+    assert f"sos lifecycle resume {BUCKET}" in run(node, "lifecycle", "show").stdout
     assert "active" in run(node, "lifecycle", "resume", BUCKET).stdout
     for command in ("status", "pause", "resume"):
         assert "no bucket missing" in refusal(node, "lifecycle", command, "missing")

@@ -91,7 +91,7 @@ def test_public_acls_are_kept_and_grants_to_accounts_are_reported(source, node):
     report = import_report(node, source.endpoint, KEYS, "acls", "--account", "team", "--deep")
 
     assert problems(report) == [("acl", "shared")]
-    assert run_json(node, "bucket", "info", "acls")["account"] == "team"
+    assert run_json(node, "bucket", "show", "acls")["account"] == "team"
     assert http_status(f"{node.endpoint}/acls/public") == 200
     assert http_status(f"{node.endpoint}/acls/shared") == 403
 
@@ -172,7 +172,7 @@ def test_deny_pause_and_quota_are_carried_over(source, node):
     new.put_bucket_policy(**bucket, Policy=new.get_bucket_policy(**bucket)["Policy"])
     assert http_status(f"{node.endpoint}/guarded/k") == 200
     assert not may_read(client_of_account(node, "rival")[1], "guarded")
-    assert run_json(node, "bucket", "info", "guarded")["quota"]["objects"] == 1
+    assert run_json(node, "bucket", "show", "guarded")["quota"]["objects"] == 1
     assert import_report(node, source.endpoint, KEYS, "guarded", "--strict")["problems"] == []
     run_json(node, "lifecycle", "resume", "guarded")
     report = import_report(node, source.endpoint, KEYS, "guarded", "--verify")
@@ -196,7 +196,7 @@ def test_run_that_fails_in_its_comparison_leaves_no_quota(source, node, monkeypa
 
     assert import_report(node, source.endpoint, KEYS, "growing", "--strict")["problems"] == []
 
-    assert run_json(node, "bucket", "info", "growing")["quota"]["objects"] == 2
+    assert run_json(node, "bucket", "show", "growing")["quota"]["objects"] == 2
 
 
 def test_allow_reaches_a_namesake_after_the_confirmation(source, node):

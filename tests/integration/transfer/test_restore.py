@@ -61,7 +61,7 @@ def old(tmp_path_factory):
 
 
 def describe(node):
-    bucket = run_json(node, "bucket", "info", "data")
+    bucket = run_json(node, "bucket", "show", "data")
     if bucket.pop("lifecycle_paused"):  # A restore pauses the rules, and their lines say so.
         (rules,) = (setting for setting in bucket["settings"] if setting["name"] == "lifecycle")
         assert rules["lines"].pop(0).startswith("paused: ")

@@ -79,7 +79,7 @@ def test_bucket_returns_with_its_versions_and_settings_after_kills(site):
         (s3.get_object_lock_configuration, "ObjectLockConfiguration"),
     ):
         assert get(Bucket="again")[field] == get(Bucket="data")[field]
-    info = run_json(site.node, "bucket", "info", "again")
+    info = run_json(site.node, "bucket", "show", "again")
     assert (info["quota"]["objects"], info["lifecycle_paused"]) == (2, "bucket")
 
 

@@ -108,7 +108,7 @@ def test_restored_bucket_keeps_its_locks_denies_encryption_and_quota(sites, back
     assert error_code(later.get_object, Bucket=into, Key="kept") == "AccessDenied"
     assert error_code(sites.ann.get_object, Bucket=into, Key="held") == "AccessDenied"
     assert s3.put_object(Bucket=into, Key="new")["ServerSideEncryption"] == "AES256"
-    assert run_json(sites.b, "bucket", "info", into)["quota"]["objects"] == 50
+    assert run_json(sites.b, "bucket", "show", into)["quota"]["objects"] == 50
     expected = {"policy", "lifecycle_pause", "uploads", "object_encryption"}
     assert {aspect for aspect, _ in found} == expected | ({"history"} if backup == "b" else set())
     assert "more_open" not in str(found)

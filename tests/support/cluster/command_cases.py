@@ -25,7 +25,6 @@ bucket drop-leading-slash show {name}
 bucket erasure {name}
 bucket expiry show {name}
 bucket history {name}
-bucket info {name}
 bucket list
 bucket quota {name}
 bucket show {name}
@@ -95,7 +94,7 @@ bucket expiry delete {name} sos-expiry
 bucket expiry set {name} --objects 1d
 bucket fork {name} {name}-new
 bucket history {name} --keep 1d
-bucket history {name} --off
+bucket history {name} --disable
 bucket private {name}
 bucket public {name}
 bucket quota {name} --objects 0
@@ -131,7 +130,6 @@ issuer unmap {issuer} --everyone
 key create
 key delete {name}
 key limit {name} --access read
-key revoke {name}
 key rotate {name}
 key rotate-root
 lifecycle pause {name}

@@ -74,13 +74,13 @@ def without_age(found):
 def switch_back(sites, bucket):
     (source,), (target,) = sites.source.nodes, sites.target.nodes
     root = ROOT_ACCESS_KEY, ROOT_SECRET_KEY
-    rows(sites, "add", bucket, "--adopt", "--from", target.endpoint, node=source, key=root)
+    rows(sites, "create", bucket, "--adopt", "--from", target.endpoint, node=source, key=root)
     rows(sites, "wait", bucket, node=source)
     return differences(sites, "promote", bucket, "--yes", node=source)
 
 
 def info(cluster, bucket):
-    return run_json(cluster.nodes[0], "bucket", "info", bucket)
+    return run_json(cluster.nodes[0], "bucket", "show", bucket)
 
 
 def planned(sites, bucket):

@@ -54,7 +54,7 @@ class Sites:
         return CliRunner().invoke(sos, arguments, env=environment)
 
     def add(self, *words, key=None):
-        done = self.mirror("add", *words, "--from", self.link.url, key=key)
+        done = self.mirror("create", *words, "--from", self.link.url, key=key)
         assert done.exit_code == 0, (done.output, done.exception)
 
     def wait_equal(self, bucket):

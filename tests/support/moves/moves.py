@@ -214,7 +214,7 @@ def upgrade(chain):
 def _add_mirrors(source, target, *flags):
     rows = []
     for bucket, owner in source.owners().items():
-        words = ("mirror", "add", bucket, "--from", source.site.node.endpoint, *flags)
+        words = ("mirror", "create", bucket, "--from", source.site.node.endpoint, *flags)
         rows += target.site.run(*words, key=key_of(owner))
     _on_mirrors(target, "wait")
     return rows
@@ -275,7 +275,7 @@ def mirror_removal(chain):
     target = _at_second_site(chain)
     _add_mirrors(chain.store, target)
     contract = replace(_PROMOTION, carries={"object_encryption"})
-    yield Result(target, contract, _on_mirrors(target, "remove", "--yes"))
+    yield Result(target, contract, _on_mirrors(target, "delete", "--yes"))
 
 
 @move
@@ -284,7 +284,7 @@ def mirror_restore(chain):
     mirrors = _at_second_site(chain)
     _add_mirrors(chain.store, mirrors)
     for bucket in mirrors.names.values():  # Otherwise the restore reports the mirror's own history.
-        run_as(mirrors.site, "root", "bucket", "history", bucket, "--off")
+        run_as(mirrors.site, "root", "bucket", "history", bucket, "--disable")
     target = mirrors.renamed("restored")
     outputs = _restore_buckets(chain, mirrors, target)
     _on_mirrors(mirrors, "pause")
@@ -304,6 +304,6 @@ def import_bucket(source, target, bucket):
 
 
 def mirror_and_promote(source, target, bucket):
-    target.run("mirror", "add", bucket, "--from", source.node.endpoint, key=key_of("root"))
+    target.run("mirror", "create", bucket, "--from", source.node.endpoint, key=key_of("root"))
     target.run("mirror", "wait", bucket)
     return target.run("mirror", "promote", bucket, "--yes")[0]

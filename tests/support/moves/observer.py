@@ -62,7 +62,7 @@ def observe(store, account_names):
             account_names |= {row["number"]: name, row["canonical_id"]: name}
         callers = {name: stack.enter_context(Connection(site, name)) for name in CALLERS}
         buckets = [
-            _Bucket(first, site.run("bucket", "info", now), callers, account_names)
+            _Bucket(first, site.run("bucket", "show", now), callers, account_names)
             for first, now in store.names.items()
         ]
         for bucket in buckets:
@@ -122,7 +122,7 @@ def _cluster_facts(site, session):
 
 
 def _wait_for_lifecycle_scan(site, root):
-    if site.run("lifecycle", "status")["cluster"]:
+    if site.run("lifecycle", "show")["cluster"]:
         time.sleep(2 * LIFECYCLE_SCAN_S)  # Nothing shows that a scan has skipped every bucket.
         return
     s3, last = boto_client(site), "zz-scanned-last"

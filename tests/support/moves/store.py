@@ -85,7 +85,7 @@ def build_store(sites, program, *, webhook_url, issuer_url):
     site.start()
     create_callers(site)
     create_late_callers(site)
-    site.run("webhook", "add", "events", webhook_url)
+    site.run("webhook", "create", "events", webhook_url)
     boto_client(site, "iam").create_open_id_connect_provider(Url=issuer_url, ClientIDList=["sos"])
     clients = {owner: boto_client(site, caller=owner) for owner in ("root", "team")}
     for bucket, folders in FOLDERS.items():
@@ -228,7 +228,7 @@ def _other_settings(site, s3):
         s3.put_object(Bucket="plain", Key="redirect", WebsiteRedirectLocation="/small")
     notify(s3, "blocked", "events")
     site.run("bucket", "quota", "shared", "--bytes", "1GiB", "--objects", "10000")
-    site.run("bucket", "erasure", "shared", "off")
+    site.run("bucket", "erasure", "shared", "disable")
     site.run("cluster", "set", "erasure-after", "2h")
 
 
@@ -240,6 +240,6 @@ def _mirrors(site, other):
     s3.create_bucket(Bucket="pulled")
     write_generation(s3, "pulled", "mirrored", **SSE_S3)
     for target, source, bucket in ((site, other, "pulled"), (other, site, "forked")):
-        target.run("mirror", "add", bucket, "--from", source.node.endpoint)
+        target.run("mirror", "create", bucket, "--from", source.node.endpoint)
         target.run("mirror", "wait", bucket)
         target.run("mirror", "pause", bucket)

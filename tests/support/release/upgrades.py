@@ -73,7 +73,7 @@ def wait_mirrored(target, bucket):
 
 
 def add_mirror(target, bucket, url):
-    backups.succeed("mirror", "add", bucket, "--from", url, *backups.admin(target))
+    backups.succeed("mirror", "create", bucket, "--from", url, *backups.admin(target))
 
 
 def upgrade(cluster, node):

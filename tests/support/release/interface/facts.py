@@ -32,7 +32,7 @@ _MAPS = (
 _TRANSIENT = (
     r"(status|member list) .*\.(eta_s|catalog_copy|resync|progress)",
     r"scrub.*\.(eta_s|bytes_s)",
-    r"^(POST /mirrors|sos mirror (add|create)) .*\.(reached_ms|lag_s)",
+    r"^(POST /mirrors|sos mirror create) .*\.(reached_ms|lag_s)",
     r"disk.*\.drain",
     r"^GET /usage \$\.\w+(_s|_ms|_bytes)\[\]",  # The steps without a record are null.
 )

@@ -35,7 +35,7 @@ def run(observer):
 def _encryption(admin):
     admin.wait_status(lambda status: (status["master_key"] or {}).get("current"), "a key is in use")
     admin.json("encryption enable")
-    admin.json("encryption status")
+    admin.json("encryption show")
     admin.json("encryption show")
     admin.call("POST /encryption", is_enabled=True)
     admin.call("GET /encryption")
@@ -76,7 +76,7 @@ def _pause_lifecycle(admin):
     admin.call("POST /lifecycle/pause", bucket=BUCKET, reason="operator")
     admin.json("lifecycle pause")
     admin.json("lifecycle pause", BUCKET)
-    admin.json("lifecycle status")
+    admin.json("lifecycle show")
     admin.json("lifecycle show")
     admin.call("GET /lifecycle")
 
@@ -86,12 +86,12 @@ def _settings(admin):
     admin.json("bucket public", BUCKET, "--prefix=a/")
     admin.call("POST /buckets/public", name=BUCKET, prefix="b/")
     admin.json("bucket quota", BUCKET, "--bytes=2GiB")
-    admin.json("bucket erasure", BUCKET, "off")
+    admin.json("bucket erasure", BUCKET, "disable")
     admin.call("POST /buckets/erasure", name=BUCKET, enabled=True)
     for verb in ("enable", "show", "disable"):
         admin.json(f"bucket drop-leading-slash {verb}", BUCKET)
     admin.call("GET /buckets/settings", name=BUCKET)
-    admin.json("bucket info", BUCKET)
+    admin.json("bucket show", BUCKET)
     admin.json("bucket show", BUCKET)
     admin.call("GET /buckets/info", name=BUCKET)
     admin.json("bucket list")
@@ -110,7 +110,7 @@ def _webhooks(admin):
     with Receiver() as receiver:
         admin.json("webhook create", "first", receiver.url)
         admin.json("webhook delete", "first")
-        admin.json("webhook add", "first", receiver.url)
+        admin.json("webhook create", "first", receiver.url)
         admin.call("POST /webhooks", name="second", url=receiver.url, auth_token="token")
         events = ["s3:ObjectCreated:*", "s3:ObjectAccessed:*"]  # The second fills `never_fires`.
         notify(admin.s3, BUCKET, "first", Events=events, QueueArn="arn:minio:sqs::first:webhook")
@@ -122,14 +122,14 @@ def _webhooks(admin):
         admin.call_until("GET /webhooks", lambda reply: reply["webhooks"][0]["last_error"])
         admin.json("webhook list")
         admin.metrics("sos_webhook_", "failing", "lag_seconds", "requests_total")
-        admin.json("webhook remove", "first", "--force")
+        admin.json("webhook delete", "first", "--force")
         admin.call("POST /webhooks/remove", name="second", force=True)
 
 
 def _feed(admin):
     admin.json("bucket changes enable", BUCKET, "--keep=1h")
     admin.call("POST /buckets/changes/enable", name=BUCKET, keep_s=7200)
-    admin.json("bucket changes status", BUCKET)
+    admin.json("bucket changes show", BUCKET)
     admin.json("bucket changes show", BUCKET)
     admin.call("GET /buckets/changes", name=BUCKET)
     admin.metrics("sos_feed_", "keep_seconds", "newest_event_timestamp_seconds")
@@ -165,7 +165,7 @@ def _master_key(admin, file):
     )
     admin.json("master-key rotate")
     admin.status_field("master_key", lambda keys: keys["removable"])
-    admin.json("master-key status")
+    admin.json("master-key show")
     admin.json("master-key show")
     admin.metrics("sos_master_key", "s_in_use")
 

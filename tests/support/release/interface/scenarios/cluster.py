@@ -83,9 +83,9 @@ def _keys(admin):
     admin.json("key rotate", key)
     rotated = admin.call("POST /keys/rotate", access_key=key)
     admin.call("POST /keys/revoke", access_key=rotated["access_key"])
-    admin.run("key revoke", key)
+    admin.run("key delete", key)
     admin.run("key delete", admin.json("key create", *limits)["access_key"])
-    admin.run("key revoke", "UNKNOWN", case="unknown key", code=1)
+    admin.run("key delete", "UNKNOWN", case="unknown key", code=1)
     admin.run("key list", case="wrong secret", code=1, SOS_ROOT_SECRET_KEY="wrong-secret")
     admin.json("key list")
 

@@ -39,7 +39,7 @@ def _mirror_commands(source, target):
     source.s3.put_bucket_encryption(
         Bucket=BUCKET, ServerSideEncryptionConfiguration={"Rules": rules}
     )
-    target.json("mirror add", *addition)
+    target.json("mirror create", *addition)
     target.json("mirror wait", BUCKET, patience)
     target.json("mirror verify", BUCKET)
     target.json("mirror list")
@@ -53,7 +53,7 @@ def _mirror_commands(source, target):
     target.json("mirror resume", BUCKET)
     target.json("mirror promote", BUCKET, "--yes", patience)
     _add_mirror(source, target, "removed")
-    target.json("mirror remove", "removed", "--yes")
+    target.json("mirror delete", "removed", "--yes")
 
 
 def _add_mirror(source, target, bucket):
