@@ -20,6 +20,7 @@ from sos.s3.access.buckets.public_read import public_access
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.reports.exposure import exposure_of_settings
 from sos.s3.protection.comparison import compare, missing_statements
+from sos.s3.protection.kms import KMS_READERS_WITHHELD, may_have_kms_objects, without_kms_readers
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirror_source import USERS_MAX, may_have_object_acls, users_of
 from sos.s3.protection.mirrors import (
@@ -98,7 +99,8 @@ def plan_promotion(
     """Plan the promotion of a mirror.
 
     ``has_level`` says that every member supports feature level 15. With ``kms_key``, the plan
-    also compares the name of this cluster's key with the source's.
+    also compares the name of this cluster's key with the source's, and keeps ``aws:kms`` objects
+    from anonymous clients as the source does.
 
     The bucket gets the settings that the mirror has stored, except for public grants that
     ``present``, a newly fetched state of the source, has withdrawn. The plan compares the result
@@ -112,8 +114,13 @@ def plan_promotion(
     if present:
         source = protection_of(present, mirror.bucket)
         promoted, steps = without_withdrawn_grants(promoted, source=source, own=sides.lasting)
+    closed = without_kms_readers(promoted, kms_key) if kms_key else promoted
+    withheld = []
+    if closed != promoted and may_have_kms_objects(view, sides.bucket):
+        promoted = closed
+        withheld = in_bucket(mirror.bucket, [KMS_READERS_WITHHELD])
     plan = _plan(sides, promoted, present, kms_key)
-    return plan._replace(changes=plan.changes + steps)
+    return plan._replace(changes=plan.changes + steps, differences=plan.differences + withheld)
 
 
 def plan_removal(view: RowReader, mirror: MirrorRecord, *, has_level: bool = True) -> Plan:

@@ -68,6 +68,7 @@ class ExportRoutes:
         blobs: BlobReader,
         find_original: Callable[[CorruptRow], Awaitable[bytes]],
         minio_settings: dict[str, str],
+        is_minio_mode: bool,
     ) -> None:
         """``find_original`` fetches the intact value of an inline body from another member.
 
@@ -79,6 +80,7 @@ class ExportRoutes:
         self._blobs = blobs
         self._find_original = find_original
         self._minio_settings = minio_settings
+        self._is_minio_mode = is_minio_mode
 
     def serve(self, server: BulkServer) -> None:
         server.add_route("export.open", self._open)
@@ -105,6 +107,7 @@ class ExportRoutes:
             "cluster_id": state.cluster_id,
             "node": state.node,
             "minio_settings": self._minio_settings,
+            "is_minio_mode": self._is_minio_mode,
         }
 
     async def _renew(self, call: BulkCall) -> None:

@@ -18,16 +18,19 @@ from sos.catalog.rules.security.stored_policies import (
     bucket_policies,
     identity_policies,
 )
+from sos.catalog.schema import keys, records
+from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import MirrorAccess
-from sos.catalog.schema.model import account_number
+from sos.catalog.schema.model import BucketRecord, account_number
 from sos.catalog.store.reading.views import View
 from sos.mirror.protection import current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import open_to_other_customers
-from sos.s3.protection.kms import listing_other_keys
+from sos.s3.protection.kms import listing_other_keys, may_have_kms_objects, without_kms_readers
 from sos.s3.protection.lapsed_denies import lapsed_denies
 from sos.s3.protection.mistyped_denies import mistyped_denies
 from sos.shared.mirrors import ALL_BUCKETS
@@ -70,6 +73,9 @@ def _checks(view: View, kms_key: KmsKey, has_level: bool) -> Iterator[_Check]:
     for policy in (*bucket_policies(view), *identity_policies(view, _KMS_WORD)):
         if _KMS_WORD in policy.text.lower() and not policy.is_trust:
             yield partial(_check_kms_key, policy, kms_key)
+    if kms_key.minio_compat:
+        for row in view.scan_rows(keys.BUCKET, keys.BUCKET):
+            yield partial(_check_kms_readers, records.decode_bucket(*row), kms_key)
     for policy in identity_policies(view, "Federated"):
         if policy.is_trust:
             yield partial(_check_trust, policy)
@@ -134,6 +140,19 @@ def _check_kms_key(policy: StoredPolicy, kms_key: KmsKey, _: View) -> Iterator[F
             runbook=Runbook.OTHER_KMS_KEY,
             what=f"{policy.title}{account} requires another KMS key than {kms_key.name!r}",
             do=f"list {kms_key.name!r} in the policy, or give the key its former name",
+        )
+
+
+def _check_kms_readers(bucket: BucketRecord, kms_key: KmsKey, view: View) -> Iterator[Finding]:
+    """The catalog does not record its former mode, so this cannot tell what was intended."""
+    stored = {setting: view.setting(bucket.bucket_id, setting) for setting in ACCESS_SETTINGS}
+    access = BucketProtection(bucket=bucket.name).with_documents(stored)
+    if without_kms_readers(access, kms_key) != access and may_have_kms_objects(view, bucket):
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.PUBLIC_KMS_OBJECTS,
+            what=f"in MinIO mode, public grants of {bucket.name} also open any aws:kms objects",
+            do="nothing, if that is intended; otherwise block the bucket's public access",
         )
 
 

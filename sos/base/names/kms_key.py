@@ -45,6 +45,11 @@ class KmsKey:
 DEFAULT_KMS_KEY: Final = KmsKey()
 
 
+def is_minio_key_id(key_id: str) -> bool:
+    """Whether ``key_id`` has MinIO's form of the ARN, without a region and an account."""
+    return key_id.startswith(_SHORT_ARN) and ":" not in key_id.removeprefix(_SHORT_ARN)
+
+
 def spellings_of(name: str) -> tuple[str, ...]:
     """Return the key's ids under a name, also for patterns such as ``arn*`` and ``*/NAME``."""
     return name, _SHORT_ARN + name, f"{_SHORT_ARN}::key/{name}", _DEFAULT_ALIAS

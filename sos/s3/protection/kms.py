@@ -1,7 +1,7 @@
 """What the label ``aws:kms`` and the name of its key mean for a bucket that moves to another store.
 
 Objects and defaults store no name that counts, so they move as they are. Applications and policies
-name the key, and SOS rewrites neither.
+name the key, and SOS rewrites neither. Only MinIO mode serves such objects to anonymous clients.
 """
 
 from collections.abc import Iterable, Iterator
@@ -10,19 +10,32 @@ from typing import Final
 
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.buckets.protection import BucketProtection
+from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.security.condition_keys import KMS_KEY_ID, SEPARATOR
 from sos.catalog.schema.security.encryption_default import BucketEncryption
+from sos.catalog.schema.tables import MASTER_KEYS
 from sos.catalog.store.reading.row_reader import RowReader
+from sos.s3.access.actions import GET
+from sos.s3.access.buckets.bucket_settings import Ownership, block_of, ownership_of, pack_block
+from sos.s3.access.kms import label_in
 from sos.s3.access.policy.model import Effect, Statement
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.reports.holders import KeyHolder, holders_of
+from sos.s3.protection.carrying import without_allows
 from sos.s3.protection.description import paths_in
 from sos.shared.differences import AspectDifference, Consequence
 
 # No ``BucketSetting`` has this number. Every release reports a setting that it does not know, so
 # this entry makes a mirror of 0.8.0 report that its default lacks the label.
 _LABEL_OF_DEFAULT: Final = (255, b"aws:kms")
+_OBJECTS_MAX: Final = 500  # Bounds a search that runs on the event loop.
+KMS_READERS_WITHHELD: Final[AspectDifference] = (
+    "public_access_block",
+    Consequence.STRICTER,
+    "Public grants are withheld, because this store runs in MinIO mode, where anonymous clients "
+    "could read aws:kms objects that the source may refuse them.",
+)
 
 
 def kms_default(protection: BucketProtection) -> BucketEncryption | None:
@@ -46,6 +59,47 @@ def without_label(protection: BucketProtection) -> BucketProtection:
         return protection
     settings = (*with_plain_default(protection).settings, _LABEL_OF_DEFAULT)
     return replace(protection, settings=settings)
+
+
+def without_kms_readers(protection: BucketProtection, kms_key: KmsKey) -> BucketProtection:
+    """Void the grants that would open ``aws:kms`` objects only in the store that has ``kms_key``.
+
+    No setting can close only these objects, so the result is for a bucket that may have one. It
+    equals ``protection`` if nothing would open.
+    """
+    if protection.is_minio_mode or not kms_key.minio_compat:
+        return protection
+    documents = protection.documents
+    settings = dict(protection.settings)
+    stated = block = block_of(documents.get(BucketSetting.PUBLIC_ACCESS_BLOCK))
+    if ownership_of(documents.get(BucketSetting.OWNERSHIP)) is not Ownership.ENFORCED:
+        block = block._replace(ignore_acls=True)
+    statements = policy_statements(protection)
+    if any(map(_lets_anyone_read, statements)):
+        if any(statement.is_public for statement in statements):
+            block = block._replace(restrict=True)
+        # A block does not restrict a grant with a condition such as an address range.
+        elif denies := without_allows(settings.pop(BucketSetting.POLICY.value)):
+            settings[BucketSetting.POLICY.value] = denies
+    if block != stated:
+        settings[BucketSetting.PUBLIC_ACCESS_BLOCK.value] = pack_block(block)
+    return replace(protection, settings=tuple(sorted(settings.items())))
+
+
+def _lets_anyone_read(statement: Statement) -> bool:
+    is_for_anyone = statement.principals is None or statement.is_not_principals
+    reads = statement.covers(GET) or statement.covers("s3:getobjectversion")
+    return statement.effect is Effect.ALLOW and is_for_anyone and reads
+
+
+def may_have_kms_objects(rows: RowReader, bucket: BucketRecord) -> bool:
+    """Return False if no current object has ``aws:kms``. A large bucket is not searched."""
+    if rows.get(MASTER_KEYS, None) is None:
+        return False
+    if bucket.object_count + bucket.version_count > _OBJECTS_MAX:
+        return True
+    objects = rows.objects_at(bucket.bucket_id, NUMBER_MAX)
+    return any(record and label_in(record.encryption) for _, record in objects)
 
 
 def policy_statements(protection: BucketProtection) -> tuple[Statement, ...]:

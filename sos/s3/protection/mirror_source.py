@@ -68,7 +68,7 @@ def describe_source(
         sides = MirrorProtection(rows, bucket, mirror)
         protection = sides.completed(sides.promoted())
     else:
-        protection = describe(rows, bucket)
+        protection = replace(describe(rows, bucket), is_minio_mode=kms_key.minio_compat)
     users = None
     rights = None
     sessions = b""

@@ -233,7 +233,10 @@ class MirrorProtection:
             quota = source_quota or own.quota  # The quota from before the adoption may be outdated.
         else:
             quota = own.quota or source_quota  # An operator has set this quota for the mirror.
-        chosen = replace(chosen, quota=quota, has_cluster_encryption=False)
+        is_minio_mode = all(source.is_minio_mode for source in self.sources)
+        chosen = replace(
+            chosen, quota=quota, has_cluster_encryption=False, is_minio_mode=is_minio_mode
+        )
         return self._with_lifecycle_pause(with_denies(chosen, *carried, own, self.former))
 
     def at_level_14(self, *, promotes: bool) -> BucketProtection:

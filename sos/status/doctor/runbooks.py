@@ -61,6 +61,7 @@ class Runbook(Enum):
     MIRROR_SECRET = "source-secret-is-stored-in-clear"  # noqa: S105 - not a password
     MISTYPED_DENY = "deny-can-never-match"
     OTHER_KMS_KEY = "policy-requires-another-kms-key"
+    PUBLIC_KMS_OBJECTS = "kms-objects-are-public"
     WIDE_TRUST = "trust-policy-is-too-wide"
     CONVERTED_KEYS = "converted-keys-were-locked-out"
     PROTECTION_UNCHECKED = "protection-was-not-checked"

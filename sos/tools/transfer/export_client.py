@@ -40,6 +40,7 @@ class ExportInfo(msgspec.Struct, frozen=True, kw_only=True):
     object_count: int
     size_bytes: int  # of all objects
     minio_settings: dict[str, str] = {}  # see ``Manifest``
+    is_minio_mode: bool = False
 
 
 class BodyRef(NamedTuple):

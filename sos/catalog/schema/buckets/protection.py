@@ -47,6 +47,8 @@ class BucketProtection:
     sessions: bytes = b""
     # Only for a mirror: the names of the cluster's KMS key, if the bucket seems to use aws:kms.
     kms_key_names: tuple[str, ...] = ()
+    # Only for a mirror or a restore: the bucket's store is known to run in MinIO mode.
+    is_minio_mode: bool = False
 
     @classmethod
     def of_settings(
@@ -91,7 +93,7 @@ class BucketProtection:
         return dict(self.accounts).get(self.owner_id, "")
 
     def pack(self) -> bytes:
-        later = {2: self.failover, 3: self.sessions, 4: self.kms_key_names}
+        later = {2: self.failover, 3: self.sessions, 4: self.kms_key_names, 5: self.is_minio_mode}
         version = max((number for number, content in later.items() if content), default=1)
         return pack(_LAYOUT.encoder(version)(self))
 
@@ -111,6 +113,7 @@ _FIELDS: Final = " ".join(field.name for field in fields(BucketProtection))
 _LAYOUT: Final = Layout(
     BucketProtection,
     _FIELDS.replace(
-        "failover sessions kms_key_names", "v2: failover v3: sessions v4: kms_key_names ..."
+        "failover sessions kms_key_names is_minio_mode",
+        "v2: failover v3: sessions v4: kms_key_names v5: is_minio_mode ...",
     ),
 )

@@ -239,6 +239,7 @@ class _Backup:
             runs=rows.runs,
             master_key_ids=rows.master_key_ids,
             minio_settings=export.info.minio_settings,
+            is_minio_mode=export.info.is_minio_mode,
         )
 
     async def _choose_base(

@@ -26,7 +26,10 @@ from sos.tools.movers.importer.configuration.protection import (
     uses_tags,
     with_minio_block,
 )
-from sos.tools.movers.importer.configuration.public_grants import withhold_unserved
+from sos.tools.movers.importer.configuration.public_grants import (
+    withhold_kms_readers,
+    withhold_unserved,
+)
 from sos.tools.movers.importer.configuration.settings import SourceSettings, report_event_rules
 from sos.tools.movers.importer.configuration.settings_import import store_settings
 from sos.tools.movers.importer.minio.minio_events import carried_rules
@@ -108,6 +111,11 @@ class BucketImport:
         )
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=before is not None)
+            if isinstance(source, S3Bucket) and job.kms_key and not options.allow_more_open:
+                description = await withhold_kms_readers(
+                    source, protection.description, inventory, job.kms_key, options, self._report
+                )
+                protection = protection._replace(description=description)
             review = self._review(source, protection, inventory)
             if before and (obstacle := await review.find_obstacle(before)):
                 verb = "would be" if options.dry_run else "was"

@@ -130,7 +130,7 @@ async def restore_bucket(
             await _stage(repository, manifest, _ranges(source, request), staging, meter)
             async with await BodyIndex.load(repository) as index:
                 with staging.reading() as rows:
-                    original = _original(rows, source, request)
+                    original = _original(rows, source, request, manifest)
                     # The original's own cluster still applies its origins to the new bucket.
                     if setup.root_id != original.protection.root_id:
                         original.keep_origins(manifest.minio_settings)
@@ -145,6 +145,10 @@ async def restore_bucket(
                         protection = await later.limit_to(present, check)
                     if kms_key is None:
                         protection = with_plain_default(protection)
+                    elif not request.allows_denied_readers:
+                        protection = await setup.withhold_kms_readers(
+                            protection, kms_key, _versions(rows, source, request)
+                        )
                     await setup.choose_owner(protection)
                     plan = _plan(rows, request, setup, protection, has_original=bool(present))
                     if not request.allows_denied_readers:
@@ -199,7 +203,7 @@ async def restore_bucket(
         has_lifecycle_rules=BucketSetting.LIFECYCLE in copy.documents,
         notes=tuple(setup.notes),
         grant_commands=commands,
-        protection_differences=(*found, *later.differences()),
+        protection_differences=(*found, *later.differences(), *setup.differences),
     )
 
 
@@ -229,13 +233,16 @@ def _plan(
     )
 
 
-def _original(rows: RowReader, source: BucketRecord, request: BucketRequest) -> Original:
+def _original(
+    rows: RowReader, source: BucketRecord, request: BucketRequest, manifest: Manifest
+) -> Original:
     with decoding_rows():
         original = Original(
             rows,
             source,
             is_snapshot=request.snapshot is not None,
             allows_namesakes=request.allows_namesakes,
+            is_minio_mode=manifest.is_minio_mode,
         )
     original.check_complete()
     return original

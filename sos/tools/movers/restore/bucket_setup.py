@@ -5,6 +5,8 @@ backup's time as the creation date, by which a repeated run recognizes the bucke
 """
 
 import asyncio
+from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any, Final, assert_never
 
 from sos.admin.client import perform
@@ -22,14 +24,18 @@ from sos.admin.operations.declaration import Operation, Page
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import SosError, StartRefused
 from sos.base.failpoints import hit
+from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.buckets.bucket_aspects import RESTORED_SETTINGS, SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.changes import FeedSetting
-from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
+from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, Versioning
 from sos.net.address import Address
+from sos.s3.access.kms import label_in
+from sos.s3.protection.kms import KMS_READERS_WITHHELD, without_kms_readers
 from sos.service.ingest.messages import BucketInfo, NewBucket, Setting
 from sos.shared.dates import format_iso_ms
+from sos.shared.differences import ProtectionDifference, in_bucket
 from sos.tools.movers.restore.staging import Omission, OnOmission, decoding_rows
 from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.protection_writer import ProtectionWriter
@@ -64,6 +70,7 @@ class BucketSetup:
         self.root_id = ""  # The canonical id of the cluster's root account.
         self.owner = ""  # The canonical id of the bucket's owner, or "" for the root account.
         self.notes: list[str] = []
+        self.differences: list[ProtectionDifference] = []
 
     async def check(self) -> None:
         """Look at the cluster without changing it. Raises: StartRefused, SosError."""
@@ -105,6 +112,29 @@ class BucketSetup:
         if self._name == backed_up.bucket and not await self._was_created(self._source.created_ms):
             return None
         return await self._ingest.protection(backed_up.bucket)
+
+    async def withhold_kms_readers(
+        self, original: BucketProtection, kms_key: KmsKey, versions: Iterator[ObjectRecord]
+    ) -> BucketProtection:
+        """Return the protection under which no ``aws:kms`` version opens to anonymous clients.
+
+        Raises: StartRefused if one would open, because the bucket keeps its own settings.
+        """
+        planned = original
+        if not self.writes_settings:
+            existing = await self._ingest.protection(self._name)
+            planned = replace(existing, is_minio_mode=original.is_minio_mode)
+        closed = without_kms_readers(planned, kms_key)
+        if closed == planned or not any(label_in(record.encryption) for record in versions):
+            return original
+        if not self.writes_settings:
+            raise StartRefused(
+                f"in MinIO mode, anonymous clients could read the aws:kms objects in {self._name}, "
+                "so nothing was restored. Block its public access, choose another --into, or "
+                "accept this with --allow-denied-readers"
+            )
+        self.differences += in_bucket(self._name, [KMS_READERS_WITHHELD])
+        return closed
 
     async def prepare(self, original: BucketProtection, on_omission: OnOmission) -> None:
         """Create the bucket, pause its lifecycle rules, and then give it its settings."""

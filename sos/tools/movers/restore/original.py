@@ -36,7 +36,13 @@ class Original:
     """A bucket of a backup. A mirror has the ``protection`` that a promotion would give it."""
 
     def __init__(
-        self, rows: RowReader, bucket: BucketRecord, *, is_snapshot: bool, allows_namesakes: bool
+        self,
+        rows: RowReader,
+        bucket: BucketRecord,
+        *,
+        is_snapshot: bool,
+        allows_namesakes: bool,
+        is_minio_mode: bool,
     ) -> None:
         self._rows = rows
         self._bucket = bucket
@@ -46,7 +52,7 @@ class Original:
         self._mirrored: BucketProtection | None = None  # The mirror's source.
         self._unmirrored: list[ProtectionDifference] = []
         if mirror is None:
-            self.protection = describe(rows, bucket)
+            self.protection = replace(describe(rows, bucket), is_minio_mode=is_minio_mode)
         elif self._is_incomplete:
             self.protection = plan_removal(rows, mirror).protection
         else:

@@ -6,8 +6,11 @@ requests to the source's endpoint, and gives the copy a block for the grants tha
 """
 
 from contextlib import aclosing, suppress
+from itertools import takewhile
 from typing import Final
 
+from sos.base.concurrency import for_each
+from sos.base.names.kms_key import KmsKey, is_minio_key_id
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.buckets.acl import is_public
@@ -16,10 +19,12 @@ from sos.s3.access.policy.model import Statement
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.policy.patterns import WILDCARD, Pattern
 from sos.s3.protection.description import paths_in
+from sos.s3.protection.kms import KMS_READERS_WITHHELD, without_kms_readers
 from sos.shared.differences import Consequence
+from sos.tools.movers.importer.objects.inventory import Inventory
 from sos.tools.movers.importer.options import OBJECT_ACLS, Options
 from sos.tools.movers.importer.report import BucketReport
-from sos.tools.movers.importer.sources.listing import Listing, NoSuchListing
+from sos.tools.movers.importer.sources.listing import Listing, NoSuchListing, SourceVersion
 from sos.tools.movers.importer.sources.s3_bucket import S3Bucket
 
 _BLOCK: Final = "public_access_block"
@@ -59,6 +64,38 @@ async def withhold_unserved(
     report.differs(_BLOCK, Consequence.STRICTER, message("The bucket's public grants", _BLOCK))
     documents[BucketSetting.PUBLIC_ACCESS_BLOCK] = pack_block(block)
     return original.with_documents(documents)
+
+
+async def withhold_kms_readers(
+    source: S3Bucket,
+    original: BucketProtection,
+    inventory: Inventory,
+    kms_key: KmsKey,
+    options: Options,
+    report: BucketReport,
+) -> BucketProtection:
+    """Return ``original`` without the grants that would open its ``aws:kms`` objects here.
+
+    No listing shows the encryption, so this may ask for each version. Raises: S3ClientError.
+    """
+    closed = without_kms_readers(original, kms_key)
+    if closed == original or source.settings.is_minio:
+        return original
+    key_ids: list[str] = []
+
+    async def examine(version: SourceVersion) -> None:
+        if not version.is_marker and (key_id := await source.kms_key_id(version)) is not None:
+            key_ids.append(key_id)
+
+    versions = (step.version for key in inventory.source_keys() for step in inventory.history(key))
+    await for_each(takewhile(lambda _: not key_ids, versions), examine, options.parallel)
+    # SOS reports this form of the key's id only in MinIO mode.
+    if not key_ids or (source.settings.is_sos and is_minio_key_id(key_ids[0])):
+        return original
+    aspect, consequence, message = KMS_READERS_WITHHELD
+    command = options.command_for(source.name, [aspect, "policy"], allows_more_open=True)
+    report.differs(aspect, consequence, f"{message} To add them: {command}")
+    return closed
 
 
 async def _is_any_served(

@@ -12,6 +12,7 @@ from typing import Final
 from sos.base.limits import PARTS_MAX
 from sos.catalog.schema.fields import Tags
 from sos.catalog.schema.model import Versioning
+from sos.s3.protocol.encryption import AES256, KEY_ID_HEADER, SSE_HEADER
 from sos.service.ingest.messages import NewVersion
 from sos.shared.differences import Consequence
 from sos.tools.movers.importer.configuration.acls import TranslatedAcl, translate_acl
@@ -202,6 +203,19 @@ class S3Bucket(SourceBucket):
     ) -> NewVersion:
         await self._check_permissions(version)
         return await super().describe(version, headers, digests, follows)
+
+    async def kms_key_id(self, version: SourceVersion) -> str | None:
+        """Return the version's KMS key, or None if it has none or the source refuses to read it."""
+        try:
+            reply = await self._client.request(
+                "HEAD", self.name, version.key, query=self._query(version)
+            )
+        except S3Refused as error:
+            if error.status not in (400, 403, 404):
+                raise
+            return None
+        is_kms = reply.headers.get(SSE_HEADER, AES256) != AES256
+        return reply.headers.get(KEY_ID_HEADER, "") if is_kms else None
 
     async def tags(self, version: SourceVersion) -> Tags | None:
         reply = await self._subresource(version, "tagging")
