@@ -21,13 +21,13 @@ from sos.admin.signing import (
     Challenges,
     RequestSignature,
 )
+from sos.admin.stores.keys import AccessKeys
 from sos.base.names.admin_actions import ADMINISTRATOR_POLICY, Admin
+from sos.catalog.schema.model import AccessKeyRecord
 from sos.config.cluster_key import plain_key
 
 if TYPE_CHECKING:  # The command line imports this module, and must not load the cluster.
-    from sos.admin.stores.keys import AccessKeys
     from sos.admin.stores.logins import ConsoleLogins
-    from sos.catalog.schema.model import AccessKeyRecord
     from sos.s3.access.administration import Login
 
 # Anyone can send a wrong signature, and a connection that waits for a barrier cannot be evicted.

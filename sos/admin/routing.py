@@ -12,6 +12,10 @@ from sos.admin.operations.declaration import Audit, AuthPolicy, Empty, Operation
 from sos.admin.operations.public import NAME_SEGMENT
 from sos.admin.operations.resources import OnBuckets
 from sos.admin.signing import Challenges
+from sos.admin.stores.keys import AccessKeys
+from sos.base.errors import FatalStop
+from sos.cluster.local_member import LocalMember
+from sos.config.model import OverlookedAuthority
 
 if TYPE_CHECKING:
     from sos.admin.stores.backups import GcHolds, LifecyclePauses
@@ -19,17 +23,13 @@ if TYPE_CHECKING:
     from sos.admin.stores.compactions import Compactions
     from sos.admin.stores.exemptions import Exemptions
     from sos.admin.stores.identities import Identities
-    from sos.admin.stores.keys import AccessKeys
     from sos.admin.stores.logins import ConsoleLogins
     from sos.admin.stores.mirrors import Mirrors
     from sos.admin.stores.replication import ReplicationSettings
     from sos.admin.stores.tasks import Tasks
     from sos.admin.stores.webhooks import Webhooks
-    from sos.base.errors import FatalStop
     from sos.cluster.disks.requests import NodeDisks
-    from sos.cluster.local_member import LocalMember
     from sos.cluster.master_keys.rotation import MasterKeyRotation
-    from sos.config.model import OverlookedAuthority
 
 
 class NotInCluster(Exception):

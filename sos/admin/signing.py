@@ -21,6 +21,7 @@ from urllib.parse import quote
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
+lazy from sos.base.crypto import cipher  # A command that signs nothing does without cryptography.
 
 CHALLENGE_PATH: Final = "/challenge"
 CHALLENGE_HEADER: Final = "x-sos-challenge"
@@ -116,14 +117,10 @@ def _field_key(secret: str, salt: bytes) -> bytes:
 
 
 def _encrypt(key: bytes, plaintext: bytes) -> bytes:
-    from sos.base.crypto import cipher  # A command that signs nothing does without cryptography.
-
     return cipher.ChaCha20Poly1305(key).encrypt(_CIPHER_NONCE, plaintext, None)
 
 
 def _decrypt(key: bytes, sealed: bytes) -> bytes | None:
-    from sos.base.crypto import cipher
-
     try:
         return cipher.ChaCha20Poly1305(key).decrypt(_CIPHER_NONCE, sealed, None)
     except cipher.InvalidTag:

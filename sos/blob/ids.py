@@ -8,12 +8,10 @@ Garbage collection judges a file by its index. The counter keeps consecutive blo
 random bytes keep ids unique after a virtual machine's snapshot is restored.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from sos.base.timing.clock import IdSource
 from sos.catalog.schema.model import BlobId
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import IdSource
 
 _RUN_BLOBS: Final = 128  # Blobs per directory run. The counter has more values than this.
 _DRAWN_BYTES: Final = 6

@@ -3,16 +3,14 @@
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Unavailable
 from sos.base.limits import BLOCK_BYTES
+from sos.blob.block_fetch import Blocks
 from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer
-
-if TYPE_CHECKING:
-    from sos.blob.block_fetch import Blocks
-    from sos.blob.upload_memory import UploadMemory
+from sos.blob.upload_memory import UploadMemory
 
 Chunks = AsyncIterator[bytes | memoryview]
 _BUFFER_BYTES: Final = BLOCK_BYTES + 2 * PAGE_BYTES  # The memory behind one block.

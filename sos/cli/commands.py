@@ -14,6 +14,7 @@ from sos.cli.completion.scripts import SCRIPTS
 from sos.cli.verbs import Verbs
 from sos.host.imports import preload
 from sos.host.terminal import use_utf8_output
+lazy from sos.cli.completion.request import answer
 
 
 class _Lazy(NamedTuple):
@@ -194,8 +195,6 @@ def run() -> None:
     try:
         # Click itself answers its own scripts, which users have saved from earlier releases.
         if (shell := os.environ.get("_SOS_COMPLETE", "")) in SCRIPTS:
-            from sos.cli.completion.request import answer
-
             click.echo(answer(sos, shell), nl=False)
             raise SystemExit(0)
         # Click would expand wildcards and variables on Windows, even in keys and secrets.

@@ -7,13 +7,14 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from rich.console import Console
+lazy from rich.live import Live
+lazy from rich.status import Status
+lazy from rich.text import Text
 
 from sos.cli.layout import Part, lay_out, print_parts
-
-if TYPE_CHECKING:
-    from rich.console import Console
-    from rich.status import Status
 
 _REPEAT_S: Final = 2.0  # Print a plain line at least this often, so the command does not seem hung.
 _CHANGE_S: Final = 0.5  # Print a changed state at most this often.
@@ -61,8 +62,6 @@ def live_view() -> Iterator[Callable[..., None]]:
     if not sys.stdout.isatty():
         yield print_parts
         return
-    from rich.live import Live
-    from rich.text import Text
 
     def show(*parts: Part) -> None:
         live.update(Text.from_ansi(lay_out(parts, console.width)), refresh=True)
@@ -74,8 +73,6 @@ def live_view() -> Iterator[Callable[..., None]]:
 
 
 def _new_console(*, stderr: bool) -> Console:
-    from rich.console import Console
-
     return Console(stderr=stderr, highlight=False)
 
 

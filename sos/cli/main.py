@@ -3,6 +3,10 @@
 import atexit
 import os
 import sys
+lazy from contextlib import suppress
+
+lazy from sos.cli.commands import run
+lazy from sos.host.imports import preload
 
 
 def run_program() -> None:
@@ -20,11 +24,7 @@ def main() -> None:
     """Run the command line, and raise SystemExit with its code. Ctrl-C gives code 130."""
     try:
         _open_standard_streams()
-        from sos.host.imports import preload
-
         preload(["sos.cli.commands"])
-        from sos.cli.commands import run
-
         run()
     except KeyboardInterrupt:
         raise SystemExit(130) from None
@@ -36,8 +36,6 @@ def _exit_without_teardown(code: object) -> None:
     The teardown only frees memory, and takes a twentieth of a short command's time. OpenSSL's
     handler frees locks that a daemon thread may still use, and the crash would replace ``code``.
     """
-    from contextlib import suppress
-
     if isinstance(code, int):
         with suppress(OSError, ValueError):  # The interpreter's own exit reports lost output.
             sys.stdout.flush()

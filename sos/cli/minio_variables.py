@@ -15,6 +15,7 @@ from sos.config.service_variables import is_service_variable
 from sos.host.filesystem.lookup import visible_mode
 from sos.host.filesystem.user_files import read_file
 from sos.host.platform import reload_time_zone
+lazy from sos.config.model import secret_variables  # Most commands need no node settings.
 
 _SECRETS_DIRECTORY: Final = "/run/secrets"
 # What replaces a variable that is ignored with a warning.
@@ -68,8 +69,6 @@ class Variables:
 
     def export_file(self) -> None:
         """Make the lines of MINIO_CONFIG_ENV_FILE variables of this process, except for secrets."""
-        from sos.config.model import secret_variables  # Most commands need no node settings.
-
         hidden = secret_variables(self._from_file)
         os.environ |= {name: text for name, text in self._from_file.items() if name not in hidden}
         reload_time_zone()

@@ -1,15 +1,12 @@
 """The shared options and report of the commands that move a bucket."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import click
 
 from sos.admin.client import for_terminal
 from sos.cli.options import fail
-
-if TYPE_CHECKING:
-    from sos.shared.differences import ProtectionDifference
+from sos.shared.differences import ProtectionDifference
 
 strict_option = click.option(
     "--strict",

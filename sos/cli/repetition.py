@@ -7,13 +7,11 @@ That is dangerous where the value decides who has access or what is deleted. A u
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
-
-if TYPE_CHECKING:
-    from click.core import ParameterSource
-    from click.parser import _OptionParser
+from click.core import ParameterSource
+lazy from click.parser import _OptionParser
 
 
 class OneValueOption(click.Option):

@@ -10,6 +10,9 @@ from sos.config.drive_paths import expand_paths
 from sos.config.model import Config
 from sos.config.rendering import describe
 from sos.host.imports import preload
+lazy from sos.config.loader import load
+lazy from sos.node import modes
+lazy from sos.node.modes import check_drives
 
 
 @click.command(cls=NodeCommand)
@@ -28,8 +31,6 @@ def serve(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """
     load = partial(_load, config_file, flags)
     preload(["sos.node.modes"])
-    from sos.node import modes
-
     if len(paths := expand_paths(flags["directories"])) > 1:
         raise SystemExit(modes.serve_drives(paths, load))
     raise SystemExit(modes.serve(load(*paths)))
@@ -46,8 +47,6 @@ def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
     """Check the settings and print them as TOML, without secrets."""
     load = partial(_load, config_file, flags)
     if len(paths := expand_paths(flags["directories"])) > 1:
-        from sos.node.modes import check_drives
-
         checked = check_drives(paths, load)
     else:
         checked = load(*paths)
@@ -55,6 +54,4 @@ def config_check(config_file: str | None, **flags: tuple[str, ...]) -> None:
 
 
 def _load(file: str | None, flags: dict[str, tuple[str, ...]], *directory: str) -> Config:
-    from sos.config.loader import load
-
     return load(given_flags(flags | {"directories": directory}), file=file)

@@ -12,6 +12,8 @@ from click.core import ParameterSource
 from sos.cli.options import TRIMMED
 from sos.cli.target.profile import profile_flag, profile_option
 from sos.tools.transfer.s3_profiles import chosen_profile, read_profile
+lazy from sos.tools.transfer.s3_endpoint import region_of
+lazy from sos.tools.transfer.s3_settings import key_source
 
 _KEY_PARAMETERS: Final = ("access_key", "secret_key", "session_token")
 _OPTIONS: Final = (
@@ -66,9 +68,6 @@ def signing_options[Command: Callable[..., object]](command: Command) -> Command
 
 def _from_profile(flags: Mapping[str, Any]) -> dict[str, str]:
     """Load the keys once, so that no renewal disturbs a measurement. Raises: StartRefused."""
-    from sos.tools.transfer.s3_endpoint import region_of
-    from sos.tools.transfer.s3_settings import key_source
-
     context = click.get_current_context()
     source = context.get_parameter_source
     if not flags["endpoints"]:

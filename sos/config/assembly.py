@@ -49,6 +49,8 @@ from sos.host.platform import can_supervise, needs_linux, needs_supervisor
 from sos.host.storage.atomic_file import decode_document
 from sos.host.storage.io_errors import is_disk_fault, refusing_unreadable
 from sos.net.address import ADMIN_DEFAULT, ANY_HOSTS, Address, is_loopback
+lazy from sos.net import mutual_tls  # It costs 1 MiB of memory.
+lazy from sos.net.tls import tls_context  # It costs 1 MiB of memory.
 
 NODE_PORT_DEFAULT: Final = 9300
 # A comma ends the credential of a signature, and the catalog's own ids start with "!".
@@ -212,8 +214,6 @@ def _check_node_tls(node: NodeConfig, problems: list[str]) -> None:
     elif not all(paths):
         problems.append("--node-tls-ca, --node-tls-cert and --node-tls-key: give all three or none")
     else:
-        from sos.net import mutual_tls  # Imported late: it costs 1 MiB of memory.
-
         try:
             mutual_tls.check_certificates(mutual_tls.read_certificates(*paths))
         except ValueError as error:
@@ -377,8 +377,6 @@ def _check_certificate(port: str, certificate: str, key: str, draft: Draft) -> N
             for path in unreadable
         )
         return
-    from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
-
     try:
         tls_context(certificate, key, port, draft.given["secrets"].get("tls_key_password", ""))
     except StartRefused as error:

@@ -9,12 +9,11 @@ empty variable counts as unset. All variables in this module are named without `
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import field
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from sos.base.values import value
 
-NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
+NO_VARIABLES: Final[Mapping[str, str]] = frozendict()
 REGION_VARIABLES: Final = ("SITE_REGION", "REGION", "REGION_NAME")  # In the order of precedence.
 CORS_VARIABLE: Final = "API_CORS_ALLOW_ORIGIN"
 # The kinds of event target that SOS serves, each with the key that has a target's address.

@@ -3,26 +3,23 @@
 Only the first session of a cluster writes a log entry, which creates the token seal.
 """
 
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.errors import Unavailable
+from sos.base.timing.clock import IdSource
 from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.security.identities import ChangeIdentities, TokenSeal
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.catalog.schema.security.signers import operator_id
+from sos.catalog.store.reading.views import View
+from sos.iam.directory import Catalog
 from sos.s3.auth.session_endings import with_last_ending
 from sos.s3.auth.session_token import KEY_ENTROPY_BYTES, SessionClaims, seal_token
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sos.base.crypto.key_wrapping import KeyWrapper
-    from sos.base.timing.clock import IdSource
-    from sos.catalog.store.reading.views import View
-    from sos.iam.directory import Catalog
-    from sos.shared.signer import Credentials
+from sos.shared.signer import Credentials
 
 _SEAL_BYTES: Final = 32
 _ATTEMPTS_MAX: Final = 4

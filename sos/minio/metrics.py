@@ -1,26 +1,24 @@
 """Serves the node's metrics on the S3 port, where Prometheus scrapes MinIO's."""
 
 import re
+from collections.abc import Callable
 from functools import cache
 from typing import TYPE_CHECKING, Final, Protocol
 
+from sos.base.timing.clock import Clock
 from sos.s3.access.policy.context import SIGNED, context_of_request
-from sos.s3.exchange import XML, Response
+from sos.s3.errors import S3Error
+from sos.s3.exchange import XML, RawBody, Response
+from sos.s3.http.head import RequestHead
 from sos.s3.probes import is_unsigned_probe
 from sos.s3.protocol.xml import render_error
+from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket
+from sos.s3.settings import S3Settings
+from sos.service.catalog_access.client import CatalogClient
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sos.base.timing.clock import Clock
     from sos.minio.admin.metrics_tokens import MetricsTokens
-    from sos.s3.errors import S3Error
-    from sos.s3.exchange import RawBody
-    from sos.s3.http.head import RequestHead
-    from sos.s3.request_log import RequestRecord
-    from sos.s3.settings import S3Settings
-    from sos.service.catalog_access.client import CatalogClient
 
 # The paths that `mc admin prometheus generate` writes, and that of MinIO's first releases.
 _PATH: Final = re.compile(

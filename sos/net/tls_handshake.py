@@ -6,17 +6,15 @@ the first request could be rejected.
 """
 
 import asyncio
+import socket
+import ssl
 import sys
 from asyncio import sslproto
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, cast
 
 from sos.base.limits import BODY_S_MAX, HEADERS_S_MAX, KIB
-
-if TYPE_CHECKING:
-    import socket
-    import ssl
-    from collections.abc import Callable
 
 _SMALL_READ_BYTES: Final = 8 * KIB  # enough for most heads, together with a small body
 # A client without a certificate sends about 2 KiB. TLS would buffer up to 128 KiB, in two copies.

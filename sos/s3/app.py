@@ -7,16 +7,20 @@ on the catalog. See docs/internals/architecture.md.
 
 import asyncio
 import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
 from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER
+from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import REQUEST_ID, log
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.schema.model import ANONYMOUS
 from sos.host.memory.memory_budget import MemoryBudget
 from sos.s3.audit import ChangeAudit
+from sos.s3.auth.authenticate import Authenticator
 from sos.s3.auth.payload_hash import add_payload_hash, lacks_payload_hash
 from sos.s3.console_redirect import console_redirect
 from sos.s3.documents.control import render_control_error
@@ -31,11 +35,14 @@ from sos.s3.errors import (
     ServiceUnavailable,
     SlowDown,
 )
-from sos.s3.exchange import XML, Exchange, RequestIds, Response
+from sos.s3.exchange import XML, Exchange, RawBody, RequestIds, Response
+from sos.s3.handlers.bucket_config import SettingHandlers
+from sos.s3.handlers.post import PostHandlers
+from sos.s3.http.connection import Connection
 from sos.s3.http.head import parse_head, printable
-from sos.s3.http.parser import render_head
+from sos.s3.http.parser import WireError, WireHead, render_head
 from sos.s3.http.proxies import TrustedProxies
-from sos.s3.http.request_body import QUEUE_BYTES_MAX, ClientGone, ClientTimeout
+from sos.s3.http.request_body import QUEUE_BYTES_MAX, ClientGone, ClientTimeout, RequestBody
 from sos.s3.http.response import ResponseSender
 from sos.s3.probes import PROBE_PATHS, UNCOUNTED_HEADER, Probes
 from sos.s3.protocol.encryption import customer_key_error
@@ -44,6 +51,7 @@ from sos.s3.protocol.xml import render_error
 from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket, is_for_control, may_name_bucket
 from sos.s3.routing.target import Target, parse_target
+from sos.s3.settings import S3Settings
 from sos.s3.tracer import Tracer
 from sos.s3.traffic_counters import TrafficCounters, Transfer
 from sos.s3.upload_health import UploadHealth
@@ -51,19 +59,7 @@ from sos.service.encryption.key_requests import CustomerKeyError
 from sos.shared.dates import format_http_date
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-
-    from sos.base.reporting.metrics import Metrics
-    from sos.base.timing.clock import Clock, IdSource
-    from sos.s3.auth.authenticate import Authenticator
-    from sos.s3.exchange import RawBody
-    from sos.s3.handlers.bucket_config import SettingHandlers
-    from sos.s3.handlers.post import PostHandlers
-    from sos.s3.http.connection import Connection
-    from sos.s3.http.parser import WireError, WireHead
-    from sos.s3.http.request_body import RequestBody
     from sos.s3.other_apis import OtherApi
-    from sos.s3.settings import S3Settings
 
 # An unread body occupies two TLS buffers, which never shrink, and its own queue.
 _TLS_COPIES: Final = 3

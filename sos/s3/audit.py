@@ -4,20 +4,16 @@ An operation's declaration lists the arguments that are logged. Its handler adds
 the body has. Neither may name a secret, user metadata or the bytes of an object.
 """
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.schema.model import ObjectLock
 from sos.s3.errors import InternalError
 from sos.s3.protocol.copy_source import CopySource
-from sos.s3.routing.operations import TIGRIS_VERSION
+from sos.s3.routing.declaration import Declaration
+from sos.s3.routing.operations import TIGRIS_VERSION, Operation
 from sos.s3.routing.registry import COPIES, declaration_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from sos.s3.routing.declaration import Declaration
-    from sos.s3.routing.operations import Operation
 
 Fields = dict[str, object]
 

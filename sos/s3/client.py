@@ -2,12 +2,12 @@
 
 from typing import TYPE_CHECKING, Protocol
 
+from sos.s3.audit import ChangeAudit
+from sos.s3.auth.caller import Caller
+from sos.service.catalog_access.session import CatalogSession
+
 if TYPE_CHECKING:
     import asyncio
-
-    from sos.s3.audit import ChangeAudit
-    from sos.s3.auth.caller import Caller
-    from sos.service.catalog_access.session import CatalogSession
 
 
 class Client(Protocol):

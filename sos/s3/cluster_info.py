@@ -1,22 +1,17 @@
 """The constants of the cluster, and the account ids and version ids derived from them."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
+from sos.base.names.kms_key import KmsKey
 from sos.base.values import value
-from sos.catalog.schema.model import NOBODY, AccountId
+from sos.catalog.schema.model import NOBODY, AccountId, FormationRecord, Stored, VersionNumber
+from sos.catalog.store.reading.views import View
+from sos.s3.protocol.copy_source import CopySource
 from sos.s3.protocol.encryption import encryption_headers
 from sos.s3.protocol.version_ids import parse_version_id, version_id, version_ids
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sos.base.names.kms_key import KmsKey
-    from sos.catalog.schema.model import FormationRecord, Stored, VersionNumber
-    from sos.catalog.store.reading.views import View
-    from sos.s3.protocol.copy_source import CopySource
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.encryption.key_requests import EncryptionRequest
-
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.encryption.key_requests import EncryptionRequest
 
 # S3 uses this canonical id for anonymous requests (S3 User Guide, ACL overview).
 _ANONYMOUS_ID: Final = AccountId("65a011a29cdf8ec533ec3d1ccaae921c")

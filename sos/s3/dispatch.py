@@ -1,21 +1,26 @@
 """Parses an authenticated request, starts its authorization and calls its handler."""
 
+from collections.abc import Awaitable, Coroutine
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from sos.base.errors import Unavailable
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.model import ALWAYS
+from sos.catalog.store.reading.views import View
 from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
 from sos.s3.access.authorizer import Authorizer
 from sos.s3.access.evaluation import SourceAccess
 from sos.s3.access.limited_keys import allows_key
 from sos.s3.access.policy.context import PRESIGNED, SIGNED
 from sos.s3.access.transactions import equivalent_copy
+from sos.s3.auth.authenticate import Authenticator
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.cluster_info import ClusterInfo
 from sos.s3.errors import AccessDenied, S3Error
+from sos.s3.exchange import Exchange, Response
 from sos.s3.handlers.acl import AclHandlers
 from sos.s3.handlers.bucket import BucketHandlers
 from sos.s3.handlers.bucket_config import SettingHandlers
@@ -31,24 +36,16 @@ from sos.s3.handlers.object_write import ObjectWriteHandlers
 from sos.s3.handlers.post import PostHandlers
 from sos.s3.handlers.resource_tags import ResourceTagHandlers
 from sos.s3.handlers.transaction import TransactionHandlers
+from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.leading_slash import WITH_OTHER_KEY, other_key, resolve_deletes, resolve_operation
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.xml import parse_delete
 from sos.s3.routing import operations as ops
 from sos.s3.routing.parsing import parse_operation, without_empty_values
+from sos.s3.settings import S3Settings
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.encryption.defaults import EncryptionDefaults
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Coroutine
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.store.reading.views import View
-    from sos.s3.auth.authenticate import Authenticator
-    from sos.s3.exchange import Exchange, Response
-    from sos.s3.http.upload_admission import UploadAdmission
-    from sos.s3.settings import S3Settings
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.services import Services
+from sos.service.services import Services
 
 _DELETES: Final = (ops.DeleteObject, ops.DeleteObjects)
 

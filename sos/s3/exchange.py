@@ -1,13 +1,13 @@
 """The request and response types of the handlers. They do not depend on the HTTP server."""
 
 import base64
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from sos.base.timing.clock import IdSource
 
-    from sos.base.timing.clock import IdSource
+if TYPE_CHECKING:
     from sos.catalog.schema.model import AccessKeyId
     from sos.s3.access.account import AccountAuthorization
     from sos.s3.access.authorize import RequestAuthorization

@@ -15,6 +15,7 @@ from sos.base.limits import (
 )
 from sos.base.names.bucket_names import check_bucket_name
 from sos.base.names.kms_key import MASTER_KEY_SETTING
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.buckets.object_lock import pack_retention
@@ -27,13 +28,17 @@ from sos.catalog.schema.model import (
     NOBODY,
     ROOT_ACCOUNT,
     AccountId,
+    BucketRecord,
     BucketSetting,
+    ObjectLock,
+    StoredHeaders,
     Versioning,
 )
 from sos.catalog.schema.results import Done, Rejection
 from sos.catalog.schema.security.encryption import SALT_BYTES
 from sos.catalog.schema.security.signers import operator_id
 from sos.catalog.schema.tables import MASTER_KEYS
+from sos.catalog.store.reading.views import View
 from sos.s3.access.buckets.acl import accounts_in, is_public
 from sos.s3.access.buckets.bucket_settings import Ownership, block_of, ownership_of
 from sos.s3.access.policy.binding import bind_principals, find_account
@@ -48,10 +53,15 @@ from sos.s3.protocol.metadata import (
     parse_storage_class,
 )
 from sos.s3.settings import S3Settings
+from sos.service.catalog_access.session import CatalogSession
 from sos.service.ingest.messages import (
     BucketInfo,
     BucketLookup,
+    ImportedVersion,
+    NewBucket,
+    NewVersion,
     Outcome,
+    Revision,
     Setting,
     Status,
 )
@@ -61,12 +71,7 @@ from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.shared.origins import ORIGIN_BYTES
 
 if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, ObjectLock, StoredHeaders
-    from sos.catalog.store.reading.views import View
     from sos.service.buckets.service import BucketService
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.ingest.messages import ImportedVersion, NewBucket, NewVersion, Revision
 
 _TIME_MS_MAX: Final = 253_402_300_799_999  # The end of 9999, after which no date can be rendered.
 _ETAG: Final = re.compile(r"[\w.+/=:-]{1,128}", re.ASCII)

@@ -5,23 +5,20 @@ the setting is turned on after that, a read finds no such key, and apply rejects
 MinIO, prefixes and markers stay as they were sent.
 """
 
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.names.leading_slash import without_leading_slash
 from sos.catalog.schema.transaction import CopyKey
+from sos.catalog.store.reading.views import View
 from sos.s3.documents.transaction import refuse_repeated_writes
 from sos.s3.errors import InvalidArgument, InvalidRequest
+from sos.s3.protocol.copy_source import CopySource
+from sos.s3.protocol.xml import DeleteRequest
 from sos.s3.routing import operations as ops
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from sos.catalog.store.reading.views import View
-    from sos.s3.protocol.copy_source import CopySource
-    from sos.s3.protocol.xml import DeleteRequest
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.objects.transaction_requests import Step, TransactionRequest
+from sos.service.catalog_access.session import CatalogSession
+from sos.service.objects.transaction_requests import Step, TransactionRequest
 
 # These operations name a key in a header or in the query.
 WITH_OTHER_KEY: Final = frozenset(

@@ -1,12 +1,11 @@
 """The interface of an API that shares the S3 port, such as STS."""
 
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from sos.s3.errors import S3Error
-    from sos.s3.exchange import RawBody, Response
-    from sos.s3.http.head import RequestHead
-    from sos.s3.request_log import RequestRecord
+from sos.s3.errors import S3Error
+from sos.s3.exchange import RawBody, Response
+from sos.s3.http.head import RequestHead
+from sos.s3.request_log import RequestRecord
 
 
 class OtherApi(Protocol):

@@ -1,16 +1,14 @@
 """Unsigned liveness and readiness probes on the S3 port, for load balancers and orchestrators."""
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Unavailable
 from sos.s3.errors import RETRY
 from sos.s3.exchange import Response
+from sos.s3.http.head import RequestHead
 from sos.s3.routing.addressing import host_bucket
-
-if TYPE_CHECKING:
-    from sos.s3.http.head import RequestHead
-    from sos.service.catalog_access.client import CatalogClient
+from sos.service.catalog_access.client import CatalogClient
 
 _MINIO_BUCKET: Final = "minio"
 # "_sos" is not a valid bucket name, so these paths hide no object.

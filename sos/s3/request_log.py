@@ -4,22 +4,20 @@ Every value has a bounded length. The query string and the ``Authorization`` hea
 logged, because they hold signatures. Nor is a session token.
 """
 
+import asyncio
 import re
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Sequence
+from typing import Final
 
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Sequence
-
-    from sos.s3.audit import ChangeAudit, Fields
-    from sos.s3.auth.caller import Caller
-    from sos.s3.errors import S3Error
-    from sos.s3.exchange import Response
-    from sos.s3.http.connection import Connection
-    from sos.s3.http.head import RequestHead
-    from sos.s3.http.parser import WireHead
-    from sos.service.catalog_access.session import CatalogSession
+from sos.s3.audit import ChangeAudit, Fields
+from sos.s3.auth.caller import Caller
+from sos.s3.errors import S3Error
+from sos.s3.exchange import Response
+from sos.s3.http.connection import Connection
+from sos.s3.http.head import RequestHead
+from sos.s3.http.parser import WireHead
+from sos.service.catalog_access.session import CatalogSession
 
 _PATH_CHARS_MAX: Final = 1200  # a bucket and a key fit; a request line may have 16 KiB
 _TEXT_CHARS_MAX: Final = 256

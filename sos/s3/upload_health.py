@@ -10,22 +10,19 @@ removes one that has ended.
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import BodyDoesNotFit, NodeFull, StorageFull, Unavailable
 from sos.base.limits import BODY_IDLE_S_MAX, INLINE_BYTES_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
+from sos.base.timing.clock import Clock
 from sos.s3.error_map import unavailable_error
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from sos.base.timing.clock import Clock
-    from sos.s3.errors import S3Error
-    from sos.s3.http.parser import WireHead
-    from sos.s3.http.request_body import RequestBody
-    from sos.s3.request_log import RequestRecord
+from sos.s3.errors import S3Error
+from sos.s3.http.parser import WireHead
+from sos.s3.http.request_body import RequestBody
+from sos.s3.request_log import RequestRecord
 
 # Copies do not count, because they can also fail because of their source.
 _UPLOADS: Final = frozenset({"PutObject", "UploadPart", "PostObject"})

@@ -1,11 +1,17 @@
 """Builds the services of one gateway from the catalog client and the blob store."""
 
-from typing import TYPE_CHECKING, Self
+from concurrent.futures import Executor
+from typing import Self
 
+from sos.base.crypto.key_wrapping import KeyWrapper
+from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
+from sos.blob.quorum_writer import BlobWriter
+from sos.blob.reader import BlobReader
 from sos.config.master_key import MasterKeys
 from sos.service.buckets.service import BucketService
 from sos.service.buckets.snapshots import SnapshotService
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.catalog_access.session import SessionFactory
 from sos.service.encryption.keys import DataKeys
 from sos.service.encryption.streams import BodyEncryption
@@ -17,20 +23,11 @@ from sos.service.objects.encoder import Encoder
 from sos.service.objects.long_reads import LongReads
 from sos.service.objects.multipart import UploadService
 from sos.service.objects.reader import ObjectReader
+from sos.service.objects.server_side_copy import Copier
 from sos.service.objects.service import ObjectService
 from sos.service.objects.transactions import TransactionService
+from sos.service.replicas.peers import MemberAddresses
 from sos.service.replicas.placed_writer import PlacedWriter
-
-if TYPE_CHECKING:
-    from concurrent.futures import Executor
-
-    from sos.base.crypto.key_wrapping import KeyWrapper
-    from sos.base.timing.clock import Clock, IdSource
-    from sos.blob.quorum_writer import BlobWriter
-    from sos.blob.reader import BlobReader
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.objects.server_side_copy import Copier
-    from sos.service.replicas.peers import MemberAddresses
 
 
 @value()

@@ -6,6 +6,11 @@ from functools import cache
 from importlib.util import find_spec
 from typing import Any, Final
 
+lazy import boto3
+lazy import botocore.session
+lazy from botocore.config import Config
+lazy from botocore.configprovider import BOTOCORE_DEFAUT_SESSION_VARIABLES
+
 BOTO3_ADVICE: Final = "sos.testing needs boto3 for this: pip install 'sos-s3[testing]'"
 _SESSION_LOCK: Final = threading.Lock()  # A boto3 session is not thread-safe.
 
@@ -23,10 +28,6 @@ def preload() -> None:
 
 @cache
 def _session() -> Any:  # noqa: ANN401 - boto3 has no types
-    import boto3
-    import botocore.session
-    from botocore.configprovider import BOTOCORE_DEFAUT_SESSION_VARIABLES
-
     # Each entry is (key in the configuration file, environment variable, default, conversion).
     variables = {
         name: (None, None, os.devnull if name in ("config_file", "credentials_file") else value, to)
@@ -43,8 +44,6 @@ def new_client(
     """Return an S3 client. ``config`` is a botocore ``Config`` or None. Raises: ImportError."""
     if not has_boto3():
         raise ImportError(BOTO3_ADVICE, name="boto3")
-    from botocore.config import Config
-
     if not isinstance(config, Config | None):
         raise TypeError(f"config must be a botocore.config.Config, not {type(config).__name__}")
     defaults = Config(region_name=region, signature_version="s3v4", proxies={})

@@ -10,10 +10,11 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Literal, Self
+from typing import Any, Final, Literal, Self
 from weakref import WeakSet
 
 from msgspec.structs import replace
+lazy from botocore.config import Config
 
 from sos.admin.operations.buckets import (
     DELETE_BUCKET,
@@ -31,9 +32,7 @@ from sos.testing._keeper import Keeper, KeptProcess, borrow_keeper
 from sos.testing._local_keeper import LocalKeeper
 from sos.testing._node import HOST, ClusterError, Node
 from sos.tools.checkers.prove.processes import reserve_ports
-
-if TYPE_CHECKING:
-    from botocore.config import Config
+lazy from sos.testing._admin import post  # It imports aiohttp, which is slow.
 
 __all__ = ["AccessKey", "Cluster", "ClusterError"]
 
@@ -222,8 +221,6 @@ class Cluster:
 
     def _post[Body](self, what: str, operation: Operation[Body, Any], body: Body) -> dict[str, Any]:
         """Send an admin request to a node of the majority, and retry during an election."""
-        from sos.testing._admin import post  # It imports aiohttp, which is slow.
-
         node = self._nodes[self._require_majority()[0]]
         return self._wait(
             lambda: post(node, self.secret_key, what, operation, body), what, _READY_S

@@ -1,6 +1,7 @@
 """The pytest plugin: its fixtures, its settings, and the redirection of a whole run.
 
-pytest loads this module in every run, so everything else is imported only when it is needed.
+pytest loads this module in every run, and reads all its names, which would resolve a lazy import.
+So functions import everything else, when it is needed.
 """
 
 from collections.abc import Callable, Iterator

@@ -21,31 +21,29 @@ from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.free_space import AMPLE_BYTES
 from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.base.timing.ticks import until_tick_s
 from sos.blob.ids import id_prefix, is_fragment_id
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.quarantine import QuarantinedFile
 from sos.catalog.rules.replicas.new_files import id_refusal
 from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.schema.backups import GcHold
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.replicas.erasure import MARKS_MAX, AbandonFragments
 from sos.catalog.schema.results import ForgottenBlob
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.replicas.peers import MemberAddresses
 from sos.workers.inventory.listing import LocalListing
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.blob.store.files import BlobFiles
-    from sos.blob.store.quarantine import QuarantinedFile
-    from sos.catalog.schema.backups import GcHold
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
 
 _PAGE: Final = 1000
 _POLL_S: Final = 1.0

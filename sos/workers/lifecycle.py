@@ -7,37 +7,30 @@ leader.
 """
 
 import asyncio
+from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
 from hashlib import sha256
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.reporting.telemetry import log
 from sos.base.timing.batch_size import batch_sizes
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.buckets.lifecycle import EXPIRED_MAX, must_wait
 from sos.catalog.rules.objects.versions import lifecycle
-from sos.catalog.schema.buckets.lifecycle import is_due, pack_rules
+from sos.catalog.schema.buckets.lifecycle import Rules, is_due, pack_rules
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.commands import DueUpload, DueVersion, Expire, SetLifecycleProgress
-from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.results import Rejection, VersionPosition
+from sos.catalog.schema.model import BucketRecord, BucketSetting, UploadId
+from sos.catalog.schema.results import ListedObject, Rejection, VersionPosition
 from sos.catalog.schema.tables import LIFECYCLE_SCANS, TRUSTED_TIME
+from sos.catalog.store.reading.views import View
 from sos.link.jobs import Job
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.ingest.uploads import abort_idle_uploads
 from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Iterable, Iterator
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.buckets.lifecycle import Rules
-    from sos.catalog.schema.model import BucketRecord, UploadId
-    from sos.catalog.schema.results import ListedObject
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-
 
 PAGE_ROWS_MAX: Final = 1000  # Rows per page, which take about 3 ms.
 # The limit on rows times rules per page, which takes up to another 5 ms.

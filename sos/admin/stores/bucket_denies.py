@@ -1,7 +1,7 @@
 """Applies the explicit Denies on buckets to the operations of named administrators."""
 
 import asyncio
-from typing import TYPE_CHECKING, Any, assert_never
+from typing import Any, assert_never
 
 from sos.admin.operations.buckets import PublicPrefix
 from sos.admin.operations.resources import Lookup, OnBuckets
@@ -11,14 +11,12 @@ from sos.base.errors import Refusal
 from sos.base.names.bucket_names import is_bucket_name
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.schema.model import BucketRecord
+from sos.catalog.store.reading.views import View
+from sos.cluster.local_member import LocalMember
 from sos.s3.access.administration import Login, bucket_denial
 from sos.s3.access.buckets.rules_cache import RulesCache, read_rules
+from sos.s3.access.permissions import BucketRules
 from sos.shared.mirrors import ALL_BUCKETS
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.views import View
-    from sos.cluster.local_member import LocalMember
-    from sos.s3.access.permissions import BucketRules
 
 
 class _Denied(Refusal):

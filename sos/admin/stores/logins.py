@@ -3,7 +3,7 @@
 import asyncio
 import hashlib
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import unquote
 
 from sos.admin.console_messages import (
@@ -31,6 +31,7 @@ from sos.catalog.schema.security.master_keys import plain_secret
 from sos.catalog.schema.tables import ACCOUNTS
 from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
+from sos.iam.directory import Catalog
 from sos.iam.oidc.grants import granted_policies
 from sos.iam.oidc.issuers import Issuer
 from sos.iam.oidc.tokens import TokenRefused
@@ -49,9 +50,6 @@ from sos.s3.auth.session_endings import last_ended_ms
 from sos.s3.auth.session_token import SessionClaims, SessionKind, TokenTooLarge, decode_token
 from sos.s3.errors import S3Error
 from sos.shared.signer import Credentials
-
-if TYPE_CHECKING:
-    from sos.iam.directory import Catalog
 
 _ROOT_ACCOUNT_ID: Final = AccountId("")
 _LISTING_BARRIER_S: Final = 2.0

@@ -7,6 +7,8 @@ from typing import Final
 
 from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, AESSIV, ChaCha20Poly1305
+lazy from cryptography import x509  # Only HTTPS needs it.
+lazy from cryptography.hazmat.primitives import serialization
 
 __all__ = [
     "AESGCM",
@@ -30,8 +32,6 @@ def derive(key: bytes, info: bytes) -> bytes:
 
 def validity(pem: bytes) -> tuple[datetime, datetime] | None:
     """The validity period of a chain's first certificate (RFC 5280 4.1.2.5), or None if invalid."""
-    from cryptography import x509  # Imported late, because only HTTPS needs it.
-
     try:
         certificate = x509.load_pem_x509_certificate(pem)
     except ValueError, x509.InvalidVersion:
@@ -41,8 +41,6 @@ def validity(pem: bytes) -> tuple[datetime, datetime] | None:
 
 def certificate_hosts(pem: bytes, *, with_wildcards: bool = False) -> list[str]:
     """The names and addresses of a chain's first certificate (RFC 5280 4.2.1.6)."""
-    from cryptography import x509
-
     try:
         extensions = x509.load_pem_x509_certificate(pem).extensions
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -60,8 +58,6 @@ def certificate_hosts(pem: bytes, *, with_wildcards: bool = False) -> list[str]:
 
 def encrypt_private_key(pem: bytes, old_password: Callable[[], str], password: bytes) -> bytes:
     """Return the key in ``pem``, encrypted with ``password``. Raises: ValueError."""
-    from cryptography.hazmat.primitives import serialization
-
     old = old_password().encode() if b"ENCRYPTED" in pem else None
     try:
         key = serialization.load_pem_private_key(pem, old)
@@ -75,8 +71,6 @@ def encrypt_private_key(pem: bytes, old_password: Callable[[], str], password: b
 
 def is_self_signed(pem: bytes) -> bool:
     """Whether a chain's first certificate names itself as its issuer."""
-    from cryptography import x509
-
     try:
         certificate = x509.load_pem_x509_certificate(pem)
         return certificate.issuer == certificate.subject

@@ -8,6 +8,9 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+lazy from prometheus_client import CollectorRegistry, generate_latest
+lazy from prometheus_client.core import Metric
+
 from sos.base.reporting.traffic import SECONDS_BUCKETS
 
 
@@ -127,9 +130,6 @@ class Metrics:
 def render(processes: dict[str, list[Any]]) -> bytes:
     """Render the samples of a node's processes in Prometheus text format, labelled by process."""
     # Imported at the first scrape, because the import takes 190 ms.
-    from prometheus_client import CollectorRegistry, generate_latest
-    from prometheus_client.core import Metric
-
     families: dict[str, Metric] = {}
     for process, samples in sorted(processes.items()):
         for kind, name, help_text, labels, rows, *bounds in samples:

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from math import inf
 from typing import Final
+lazy import asyncio  # Commands that only poll start faster without it.
 
 STALL_S_MAX: Final = 300.0  # A working disk completes a step in far less.
 _UNSEEN: Final = object()
@@ -45,8 +46,6 @@ async def progress_timeout(
     stall_s: float, position: object
 ) -> AsyncIterator[Callable[[object], None]]:
     """Yield a function that records later positions. Raises: TimeoutError once they stall."""
-    import asyncio  # Commands that only poll start faster without it.
-
     loop = asyncio.get_running_loop()
     deadline = ProgressDeadline(loop.time(), stall_s)
 

@@ -3,22 +3,20 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import BLOCK_BYTES
 from sos.base.names.node_id import name_of
+from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
+from sos.blob.quorum_writer import BlobWriter
 from sos.blob.replica_stream import Piece, ReplicaStream
+from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.store.writer import QUEUED_BYTES_MAX
 from sos.catalog.schema.model import BlobId, Fragment, NodeId
 from sos.shared.redundancy import Scheme
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.blob.quorum_writer import BlobWriter
-    from sos.blob.rpc.handshake import PeerAddress
 
 # In all, a write waits this long for its M slowest targets, plus the time that the others took.
 _LAG_S: Final = 1.0

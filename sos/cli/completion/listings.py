@@ -18,6 +18,8 @@ from sos.host.imports import preload
 from sos.shared.iam_results import Description
 from sos.shared.iam_shapes import named
 from sos.shared.mirrors import ALL_BUCKETS
+lazy from sos.cli.buckets.snapshot_api import connect
+lazy from sos.cli.target.s3_port import s3_settings
 
 
 def list_names(names: Names, context: click.Context) -> Iterable[str]:
@@ -69,9 +71,6 @@ def _buckets(context: click.Context) -> list[str]:
 
 def _from_s3_port(names: Names, context: click.Context) -> list[str]:
     preload(["sos.cli.buckets.snapshot_api"])  # Commands for the admin port need no S3 client.
-    from sos.cli.buckets.snapshot_api import connect
-    from sos.cli.target.s3_port import s3_settings
-
     bucket = context.params["bucket"]
     if names is Names.SNAPSHOTS and not bucket:
         return []

@@ -18,6 +18,7 @@ from sos.cli.completion.words import quote_for_bash, split_line
 from sos.cli.options import ConnectionOption
 from sos.host.imports import preload
 from sos.host.process.silent_call import call_silently
+lazy from sos.cli.completion.listings import list_names
 
 # Counted from the start of the program. Commands, flags and paths have no such limit.
 NAMES_S_MAX: Final = 1.0
@@ -74,8 +75,6 @@ def _items(
 def _list_names(request: NamesRequest, words: list[str]) -> bytes:
     """Return one name on each line. This runs in a child process, where any error means none."""
     preload(["sos.cli.completion.listings"])
-    from sos.cli.completion.listings import list_names
-
     with _parse(request.context, words) as context:
         names = set(list_names(request.names, context))
     return "\n".join(sorted(filter(str.isprintable, names))).encode()

@@ -15,6 +15,7 @@ from sos.cli.minio.volumes import (
 )
 from sos.cli.verbs import Verbs
 from sos.host.platform import require_linux
+lazy from sos.cli.minio.start import read_start
 
 _Callback = Callable[..., None]
 
@@ -108,8 +109,6 @@ def server(**given: Any) -> None:  # noqa: ANN401
     MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are required. The manual's reference lists
     the other variables.
     """
-    from sos.cli.minio.start import read_start
-
     raise SystemExit(read_start(server, given).run())
 
 

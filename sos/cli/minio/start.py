@@ -43,6 +43,7 @@ from sos.tools.movers.conversion.start import (
     stored_settings,
 )
 from sos.tools.movers.conversion.state import DriveState
+lazy from sos.node.startup.preflight import Preflight
 
 _PORT_FLAGS: Final = {
     "s3": "--address",
@@ -298,8 +299,6 @@ class _Reader:
         if are_drives_unknown or does_node_start_next:
             return
         preload(["sos.node.startup.preflight"])
-        from sos.node.startup.preflight import Preflight
-
         preflight = Preflight(config, self._findings, self._inspector, objections)
         preflight.check_directories(may_be_unfinished=route.is_inner)
         # A default stands in for an invalid address, and no start would open that default.

@@ -18,6 +18,7 @@ from sos.config.drive_paths import expand_paths
 from sos.host.shell import split_words
 from sos.tools.movers.conversion.request import Request
 from sos.tools.transfer.meter import Meter
+lazy from sos.cli.progress import TransferProgress  # A node does not need it.
 
 SWITCHES: Final = ("accept_loss", "accept_lost_settings", "ignore_minio_writes")
 
@@ -128,6 +129,4 @@ def _is_set(name: str, variables: Variables) -> bool:
 
 
 def _progress() -> AbstractContextManager[Meter]:
-    from sos.cli.progress import TransferProgress  # Imported late: a node does not need it.
-
     return TransferProgress()

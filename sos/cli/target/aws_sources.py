@@ -9,7 +9,7 @@ import shlex
 import ssl
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from yarl import URL
 
@@ -26,9 +26,8 @@ from sos.cli.target.sources import (
 from sos.shared.cluster_names import name_in_host_id
 from sos.tools.transfer.s3_endpoint import is_aws, parse_endpoint, tls_for
 from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile, has_key_variables
-
-if TYPE_CHECKING:
-    from sos.tools.transfer.s3_settings import S3Settings
+lazy from sos.cli.target.signed_probe import name_within
+lazy from sos.tools.transfer.s3_settings import S3Settings
 
 _BARE_ADDRESS: Final = re.compile(r"[\w.:\[\]-]+(/[^/\s]+)*/?")
 _HOST_ID: Final = re.compile("<HostId>([^<]*)")
@@ -40,8 +39,6 @@ def s3_source(named: NamedEndpoint, profile: Profile, settings: Callable[[], S3S
 
     def ask(timeout_s: float) -> Cluster | Finding:
         # Only release 0.6.0 hides its cluster, so other probes do without the S3 client.
-        from sos.cli.target.signed_probe import name_within
-
         name = name_within(settings(), timeout_s)
         return Cluster(name) if name else Finding.HIDDEN
 

@@ -7,7 +7,8 @@ signature and no other credential provides one.
 import os
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import asyncio
 
 import click
 
@@ -16,9 +17,8 @@ from sos.base.errors import StartRefused
 from sos.cli.options import TRIMMED, connection_option
 from sos.host.imports import preload
 from sos.tools.transfer.s3_profiles import chosen_profile, has_key_variables, read_profile
-
-if TYPE_CHECKING:
-    from sos.tools.transfer.s3_keys import KeyCache, KeySource
+lazy from sos.tools.transfer.s3_keys import KeyCache, KeySource
+lazy from sos.tools.transfer.s3_settings import key_source
 
 _FLAG: Final = "sos.profile"
 _COMMANDS_WITH_OTHER_STORE: Final = ("backup", "restore", "import")
@@ -78,13 +78,9 @@ class ProfileKey:
 
     def secret(self) -> str:
         """Return the current secret key. Raises: StartRefused."""
-        import asyncio  # Most commands need none of these imports.
-
         with self._loading:
             if self._cache is None:
                 source = self._source()
-                from sos.tools.transfer.s3_keys import KeyCache
-
                 self._cache = KeyCache(source)
             keys = asyncio.run(self._cache.current())
             headers = signer_headers(keys.credentials.access_key, keys.session_token)
@@ -100,8 +96,6 @@ class ProfileKey:
 
     def _source(self) -> KeySource:
         preload(["sos.tools.transfer.s3_settings"])
-        from sos.tools.transfer.s3_settings import key_source
-
         profile = read_profile(os.environ, self._flag)
         return key_source(os.environ, profile, "the admin port")
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 from click.core import ParameterSource
@@ -56,9 +56,8 @@ from sos.tools.transfer.s3_profiles import (
     read_profile,
     s3_endpoints,
 )
-
-if TYPE_CHECKING:
-    from sos.tools.transfer.s3_settings import S3Settings
+lazy from sos.cli.target.aws_sources import s3_source
+lazy from sos.tools.transfer.s3_settings import S3Settings, settings_from_environment
 
 _RECHECK_S: Final = 5.0  # Another cluster can take over the address while a command waits.
 
@@ -157,16 +156,12 @@ class Target:
     ) -> Source:
         """Without ``settings``, the AWS variables and the profile provide the endpoint's keys."""
         preload(["sos.cli.target.aws_sources"])
-        from sos.cli.target.aws_sources import s3_source
-
         return s3_source(
             named, self._aws_profile, settings or partial(self.aws_settings, named.url)
         )
 
     def aws_settings(self, url: str | None) -> S3Settings:
         """Return the settings that the AWS variables and the profile give. Raises: StartRefused."""
-        from sos.tools.transfer.s3_settings import settings_from_environment
-
         flag = self.profile_flag
         return settings_from_environment(url, os.environ, profile_flag=flag)
 

@@ -4,7 +4,7 @@ import os
 import tempfile
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 from click.core import ParameterSource
@@ -47,9 +47,10 @@ from sos.tools.movers.restore.missing import RestoredBlobs, restore_missing
 from sos.tools.movers.restore.staging import DamagedBackup, OnOmission
 from sos.tools.transfer.locations import open_destination
 from sos.tools.transfer.locks import LockKind, hold_lock
-
-if TYPE_CHECKING:
-    from sos.tools.movers.restore.node import NodeRequest, RestoredNode
+lazy from sos.node.drives.settings import absolute_paths
+lazy from sos.tools.movers.restore.drive_targets import read_plan
+lazy from sos.tools.movers.restore.drives import restore_drives
+lazy from sos.tools.movers.restore.node import NodeRequest, RestoredNode, restore_node
 
 _INTERRUPTED: Final = "interrupted: run the same command again to continue"
 type _Result = RestoredNode | RestoredBucket | RestoredBlobs
@@ -250,8 +251,6 @@ def restore(
             raise click.UsageError("give --data DIR, --missing, or --bucket NAME with --into NEW")
         if reuse_disks and not blob_dirs:
             raise click.UsageError("--reuse-disks needs a --blob-dir for each disk")
-        from sos.tools.movers.restore.node import NodeRequest, restore_node
-
         minio = Variables(os.environ)
         minio_user = _minio_root_user(minio)
         master_key = _read_master_keys(master_key_file, master_key_command, minio)
@@ -362,10 +361,6 @@ def _onto_drives(
     Also return the backup id of an unfinished restore, which may no longer be the latest backup.
     """
     require_linux("a store of several drives")
-    from sos.node.drives.settings import absolute_paths
-    from sos.tools.movers.restore.drive_targets import read_plan
-    from sos.tools.movers.restore.drives import restore_drives
-
     paths = tuple(absolute_paths(arguments))
     plan = read_plan(paths[0])
     listen = listen or os.environ.get("SOS_LISTEN")

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterator
 from dataclasses import asdict
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, Any
 
 import click
 
@@ -22,9 +22,7 @@ from sos.tools.movers.backup.manifest import Manifest
 from sos.tools.movers.restore.bucket import RestoredBucket
 from sos.tools.movers.restore.missing import RestoredBlobs
 from sos.tools.movers.restore.staging import Omission
-
-if TYPE_CHECKING:
-    from sos.tools.movers.restore.node import RestoredNode
+lazy from sos.tools.movers.restore.node import RestoredNode
 
 
 class RestoreReport:

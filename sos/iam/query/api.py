@@ -1,9 +1,11 @@
 """Routes, authenticates and answers the STS and IAM requests on the S3 port."""
 
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from sos.base.timing.clock import Clock
 from sos.iam.errors import ValidationError, excerpt
 from sos.iam.query.errors import (
     TEXT_XML,
@@ -13,26 +15,17 @@ from sos.iam.query.errors import (
     wire_code,
 )
 from sos.s3.access.policy.context import context_of_request, global_keys
-from sos.s3.auth.caller import ANONYMOUS_CALLER
+from sos.s3.auth.authenticate import Authenticator
+from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.payload_hash import BUFFERED_BYTES_MAX, read_small_body, with_payload_hash
-from sos.s3.errors import AccessDenied, InvalidURI
-from sos.s3.exchange import Response
-from sos.s3.http.head import parse_query
+from sos.s3.errors import AccessDenied, InvalidURI, S3Error
+from sos.s3.exchange import RawBody, Response
+from sos.s3.http.head import RequestHead, parse_query
+from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket
 from sos.s3.routing.declaration import Resource
 from sos.s3.routing.target import UNSUPPORTED, Target
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping
-
-    from sos.base.timing.clock import Clock
-    from sos.s3.auth.authenticate import Authenticator
-    from sos.s3.auth.caller import Caller
-    from sos.s3.errors import S3Error
-    from sos.s3.exchange import RawBody
-    from sos.s3.http.head import RequestHead
-    from sos.s3.request_log import RequestRecord
-    from sos.s3.settings import S3Settings
+from sos.s3.settings import S3Settings
 
 _SERVICES: Final = {"2011-06-15": "sts", "2010-05-08": "iam"}  # by the parameter ``Version``
 _NAMESPACES: Final = {

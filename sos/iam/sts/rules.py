@@ -4,17 +4,26 @@ A refusal is an ``S3Error``. Every ``Caller`` here must be current in the view.
 """
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
+from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.security.condition_keys import DURATION
-from sos.catalog.schema.security.identities import IdentityKind
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, ProviderRecord
+from sos.catalog.store.reading.views import View
 from sos.iam.errors import MalformedPolicyDocument, ValidationError, excerpt
 from sos.iam.oidc.session_tags import token_tags
-from sos.iam.oidc.tokens import TokenRefused
-from sos.iam.sts.messages import InvalidIdentityToken, PackedPolicyTooLarge
+from sos.iam.oidc.tokens import TokenRefused, WebIdentity
+from sos.iam.sts.messages import (
+    AssumeRole,
+    AssumeRoleWithWebIdentity,
+    InvalidIdentityToken,
+    PackedPolicyTooLarge,
+    SessionRequest,
+)
 from sos.s3.access.decisions import Decision, decide, decide_trust, decide_web_identity
 from sos.s3.access.policy.binding import find_account
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
@@ -30,19 +39,10 @@ from sos.s3.access.policy.text import in_minio_dialect
 from sos.s3.access.policy.trust import TAG_SESSION, WEB_IDENTITY_ACTION
 from sos.s3.access.principals.principal import principal_of
 from sos.s3.access.principals.stored_principals import as_role
+from sos.s3.auth.caller import Caller
 from sos.s3.auth.session_endings import last_ended_ms
 from sos.s3.auth.session_token import SessionClaims, SessionKind
 from sos.s3.errors import AccessDenied, MalformedPolicy, PolicyTooLarge
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.catalog.schema.model import AccountId
-    from sos.catalog.schema.security.identities import IdentityRecord, ProviderRecord
-    from sos.catalog.store.reading.views import View
-    from sos.iam.oidc.tokens import WebIdentity
-    from sos.iam.sts.messages import AssumeRole, AssumeRoleWithWebIdentity, SessionRequest
-    from sos.s3.auth.caller import Caller
 
 _DEFAULT_SESSION_S: Final = 3600
 _ACCOUNT_NUMBER: Final = re.compile(r"[0-9]{12}")

@@ -1,30 +1,23 @@
 """Runs the four actions of STS. Each decides behind a read barrier."""
 
+from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
 
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.security.identity_reader import IdentityReader
-from sos.iam.oidc.issuers import Issuer, IssuerUnavailable
-from sos.iam.oidc.tokens import TokenExpired, TokenRefused, parse_token, verify
+from sos.catalog.schema.security.identities import ProviderRecord
+from sos.catalog.store.reading.views import View
+from sos.iam.oidc.issuers import Issuer, Issuers, IssuerUnavailable
+from sos.iam.oidc.tokens import TokenExpired, TokenRefused, WebIdentity, parse_token, verify
 from sos.iam.query.api import Call, Handler
+from sos.iam.sessions import SessionIssuer
 from sos.iam.sts import messages
 from sos.iam.sts.rules import SessionRules
 from sos.s3.access.principals.principal import principal_of
-from sos.s3.auth.session_token import TokenTooLarge
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.security.identities import ProviderRecord
-    from sos.catalog.store.reading.views import View
-    from sos.iam.oidc.issuers import Issuers
-    from sos.iam.oidc.tokens import WebIdentity
-    from sos.iam.sessions import SessionIssuer
-    from sos.s3.auth.callers import Callers
-    from sos.s3.auth.session_token import SessionClaims
-    from sos.service.catalog_access.client import CatalogClient
+from sos.s3.auth.callers import Callers
+from sos.s3.auth.session_token import SessionClaims, TokenTooLarge
+from sos.service.catalog_access.client import CatalogClient
 
 
 class TokenService:

@@ -2,32 +2,29 @@
 
 import json
 import re
+from collections.abc import Callable
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
+from sos.base.timing.clock import Clock
 from sos.iam.errors import excerpt
 from sos.iam.query.api import NO_BUCKET, Call
 from sos.iam.query.errors import ActionNotImplemented
 from sos.s3.access.policy.context import SIGNED, context_of_request
+from sos.s3.auth.authenticate import Authenticator
 from sos.s3.auth.payload_hash import BUFFERED_BYTES_MAX, read_small_body, with_payload_hash
-from sos.s3.errors import AccessDenied, InvalidRequest
-from sos.s3.exchange import Response
+from sos.s3.errors import AccessDenied, InvalidRequest, S3Error
+from sos.s3.exchange import RawBody, Response
+from sos.s3.http.head import RequestHead
+from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket
 from sos.s3.routing.target import UNSUPPORTED
+from sos.s3.settings import S3Settings
+from sos.service.catalog_access.client import CatalogClient
 from sos.shared.signing_keys import ALGORITHM
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sos.base.timing.clock import Clock
     from sos.minio.admin.service import AdminService
-    from sos.s3.auth.authenticate import Authenticator
-    from sos.s3.errors import S3Error
-    from sos.s3.exchange import RawBody
-    from sos.s3.http.head import RequestHead
-    from sos.s3.request_log import RequestRecord
-    from sos.s3.settings import S3Settings
-    from sos.service.catalog_access.client import CatalogClient
 
 _PATH: Final = re.compile(r"/minio/(?:admin|kms)/v\d/")
 _EMPTY_REGION: Final = "//s3/aws4_request"

@@ -7,26 +7,22 @@ key's secret.
 import asyncio
 import hmac
 from base64 import urlsafe_b64encode
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping
+from typing import Final
 
 from sos.base.errors import Unavailable
+from sos.base.timing.clock import Clock
+from sos.catalog.store.reading.views import View
 from sos.iam.actors import SignedCaller
-from sos.iam.oidc.tokens import TokenRefused, check_lifetime, parse_token
+from sos.iam.directory import Directory
+from sos.iam.oidc.tokens import TokenRefused, UnverifiedToken, check_lifetime, parse_token
 from sos.minio.admin.routes import require
 from sos.minio.admin.storage import require_root_account
+from sos.s3.auth.caller import Caller
+from sos.s3.auth.callers import Callers
 from sos.s3.errors import AccessDenied, InvalidAccessKeyId
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.store.reading.views import View
-    from sos.iam.directory import Directory
-    from sos.iam.oidc.tokens import UnverifiedToken
-    from sos.s3.auth.caller import Caller
-    from sos.s3.auth.callers import Callers
-    from sos.s3.request_log import RequestRecord
-    from sos.service.catalog_access.client import CatalogClient
+from sos.s3.request_log import RequestRecord
+from sos.service.catalog_access.client import CatalogClient
 
 _ALGORITHM: Final = "HS512"
 _ISSUER: Final = "prometheus"

@@ -4,7 +4,7 @@ import asyncio
 import json
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, get_origin
+from typing import get_origin
 
 import msgspec
 
@@ -14,17 +14,15 @@ from sos.base.text.validation import readable
 from sos.catalog.schema.commands import SetBucketQuota
 from sos.catalog.schema.results import Rejection
 from sos.iam.actors import SignedCaller
+from sos.iam.directory import Catalog, Directory
+from sos.iam.query.api import Call
+from sos.link.client import CoreLink
 from sos.minio.admin import policies, service_accounts, storage, users  # noqa: F401
 from sos.minio.admin.errors import XMinioAdminInvalidArgument
 from sos.minio.admin.routes import ROUTES, Reply, Route
+from sos.s3.auth.callers import Callers
 from sos.s3.errors import NoSuchBucket
 from sos.s3.exchange import Response
-
-if TYPE_CHECKING:
-    from sos.iam.directory import Catalog, Directory
-    from sos.iam.query.api import Call
-    from sos.link.client import CoreLink
-    from sos.s3.auth.callers import Callers
 
 _Query = Sequence[tuple[str, str]]
 

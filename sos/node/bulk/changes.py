@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
+from sos.admin.bulk.server import BulkCall
 from sos.base.limits import KEY_BYTES_MAX
 from sos.s3.errors import S3Error
 from sos.service.ingest.messages import (
@@ -21,10 +22,6 @@ from sos.service.ingest.messages import (
 )
 from sos.service.ingest.outcomes import ChangeRefused
 from sos.service.objects.server_side_copy import one_piece
-
-if TYPE_CHECKING:
-    from sos.admin.bulk.server import BulkCall
-
 
 # The changes of one request that run at once. With ``WHOLE_BYTES_MAX``, they hold at most 16 MiB.
 _CONCURRENT_MAX: Final = 64

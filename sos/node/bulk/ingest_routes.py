@@ -6,8 +6,9 @@ one bucket, and its response holds the outcome of each.
 
 from collections.abc import Awaitable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from sos.admin.bulk.server import BulkCall, BulkHandler, BulkServer
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.limits import KEY_BYTES_MAX
@@ -16,18 +17,26 @@ from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.commands import RecordConversion
 from sos.catalog.schema.fields import bucket_name
-from sos.catalog.schema.model import AccessKeyId, AccountId, BucketSetting, VersionNumber
+from sos.catalog.schema.model import (
+    AccessKeyId,
+    AccountId,
+    BucketRecord,
+    BucketSetting,
+    VersionNumber,
+)
 from sos.catalog.schema.results import VersionPosition
 from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX
 from sos.catalog.schema.security.signers import operator_id
+from sos.catalog.store.reading.views import View
 from sos.node.bulk.changes import BodyStream, changes_of, invalid, run_audited
 from sos.s3.access.buckets.acl import CANNED
 from sos.s3.access.policy.binding import find_account
 from sos.s3.errors import S3Error
-from sos.s3.imports import check_revision, check_target, check_version
+from sos.s3.imports import BucketImports, check_revision, check_target, check_version
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.description import describe
 from sos.s3.protocol.version_ids import version_ids
+from sos.service.catalog_access.session import CatalogSession
 from sos.service.ingest.bodies import sha256_of
 from sos.service.ingest.messages import (
     ImportedVersion,
@@ -42,14 +51,7 @@ from sos.service.ingest.messages import (
 from sos.service.ingest.operator import OperatorAuthorization
 from sos.service.ingest.outcomes import ChangeRefused, outcome_of
 from sos.service.objects.requests import ObjectRef
-
-if TYPE_CHECKING:
-    from sos.admin.bulk.server import BulkCall, BulkHandler, BulkServer
-    from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.store.reading.views import View
-    from sos.s3.imports import BucketImports
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.services import Services
+from sos.service.services import Services
 
 _TAG_CONDITION: Final = EXISTING_TAG_PREFIX.removesuffix("/")  # JSON may escape the slash.
 

@@ -6,21 +6,19 @@
 from functools import partial
 from io import BytesIO
 from itertools import pairwise
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import Annotated, Final
 
 import msgspec
 
+from sos.admin.bulk.server import BulkCall, BulkServer
 from sos.blob.store.inventory import SortedIds
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.node.bulk.changes import changes_of
+from sos.node.gateway_wiring.components import Gateway
 from sos.s3.protocol.version_ids import version_id
 from sos.service.ingest.replicas import ReplicaRestore
 from sos.service.replicas.missing_blobs import MissingBlobs, affected_objects
-
-if TYPE_CHECKING:
-    from sos.admin.bulk.server import BulkCall, BulkServer
-    from sos.node.gateway_wiring.components import Gateway
-    from sos.service.services import Services
+from sos.service.services import Services
 
 # Each write takes a connection to every target. The four calls of a restore then fit in the pool.
 _WRITES_MAX: Final = 8

@@ -1,23 +1,20 @@
 """The bulk route that tells a bucket restore who could read its result but not its source."""
 
 from functools import partial
-from typing import TYPE_CHECKING
 
+from sos.admin.bulk.server import BulkCall
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import AccountId, BucketSetting
+from sos.catalog.store.reading.views import View
 from sos.s3.access.buckets.rules_cache import read_rules, rules_in
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.binding import find_account
 from sos.s3.access.principals.principal import principal_of
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.denied_readers import PlannedCopy, find_denied_readers
+from sos.service.catalog_access.session import SessionFactory
 from sos.service.ingest.messages import decode
 from sos.service.ingest.restore_plan import RestorePlan
-
-if TYPE_CHECKING:
-    from sos.admin.bulk.server import BulkCall
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.session import SessionFactory
 
 
 async def name_denied_readers(sessions: SessionFactory, call: BulkCall) -> None:

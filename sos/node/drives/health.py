@@ -30,12 +30,12 @@ from sos.base.timing.ticks import until_tick_s
 from sos.config.drive_paths import DRIVES_MAX, INSIDE_RESTORE
 from sos.host.filesystem.files import pread, pwrite
 from sos.host.storage.atomic_file import decode_document, encode_document
+from sos.link import CoreLink
+from sos.link.disk_waits import DiskWaits
 from sos.net.connection_guard import ConnectionGuard
 from sos.status.drive_types import DriveStatus
 
 if TYPE_CHECKING:
-    from sos.link import CoreLink
-    from sos.link.disk_waits import DiskWaits
     from sos.s3.http.server import HttpServer
 
 TICK_S: Final = 0.1  # How often the shared memory is read while a health check is overdue.

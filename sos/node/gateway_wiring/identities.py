@@ -3,21 +3,21 @@
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
+from sos.base.crypto.key_wrapping import KeyWrapper
+from sos.base.reporting.metrics import Metrics
+from sos.base.timing.clock import Clock, IdSource
 from sos.iam.query.api import Call, Handler
+from sos.link.client import CoreLink
 from sos.s3.auth.callers import Callers
+from sos.service.catalog_access.client import CatalogClient
 
 if TYPE_CHECKING:
-    from msgspec import Struct
-
-    from sos.base.crypto.key_wrapping import KeyWrapper
-    from sos.base.reporting.metrics import Metrics
-    from sos.base.timing.clock import Clock, IdSource
     from sos.iam.declaration import Action
     from sos.iam.directory import Directory
     from sos.iam.sts.service import TokenService
-    from sos.link.client import CoreLink
     from sos.minio.admin.service import AdminService
-    from sos.service.catalog_access.client import CatalogClient
 
 
 class IdentityServices:

@@ -1,32 +1,30 @@
 """Authorizes the operations that name no existing bucket: CreateBucket and the lists of buckets."""
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.model import BucketRecord
+from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.store.reading.views import View
 from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.bucket_listing import LIST_ALL, BucketListing
 from sos.s3.access.decisions import Decision, decide
+from sos.s3.access.evaluation import SharedState
 from sos.s3.access.fencing import with_signer
 from sos.s3.access.limited_keys import check_limits
 from sos.s3.access.policy.context import context_of_request
+from sos.s3.auth.caller import Caller
+from sos.s3.documents.create_bucket import BucketConfiguration
 from sos.s3.errors import AccessDenied, S3Error
+from sos.s3.http.head import RequestHead
 from sos.s3.routing import operations as ops
+from sos.service.catalog_access.lookups import Lookups
 from sos.shared.canned_acls import NO_OP_ACLS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from sos.catalog.schema.commands import Command
-    from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.schema.results import Result
-    from sos.catalog.store.reading.views import View
-    from sos.s3.access.evaluation import SharedState
-    from sos.s3.auth.caller import Caller
     from sos.s3.client import Client
-    from sos.s3.documents.create_bucket import BucketConfiguration
-    from sos.s3.http.head import RequestHead
-    from sos.service.catalog_access.lookups import Lookups
 
 _ARN_PREFIX: Final = "arn:aws:s3:::"
 _OTHER_ACCOUNT: Final = "it belongs to another account: add it by name with a key of that account"

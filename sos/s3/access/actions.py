@@ -8,16 +8,14 @@ that is conditional on an ETag also needs ``s3:GetObject``. A missing key is a 4
 caller may list it, and otherwise a 403.
 """
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.names.admin_actions import DEPLOY_WEBSITE
+from sos.catalog.schema.commands import DeleteEntry
+from sos.catalog.schema.model import ObjectLock
 from sos.catalog.schema.security.later_actions import LATER_BUCKET_ACTIONS, LATER_OBJECT_ACTIONS
 from sos.s3.routing import operations as ops
 from sos.s3.routing.registry import DECLARATIONS, declaration_of
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.commands import DeleteEntry
-    from sos.catalog.schema.model import ObjectLock
 
 BUCKET: Final = "bucket"
 OBJECT: Final = "object"

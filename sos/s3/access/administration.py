@@ -1,18 +1,17 @@
 """Decides which administrative actions a caller has, and which Denies limit them. Pure."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from sos.base.names.admin_actions import Admin
+from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.access.actions import ACTIONS, OBJECT, Permission
 from sos.s3.access.decisions import decide
 from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.whole_prefix import decide_on_prefix
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.catalog.schema.model import AccessKeyRecord
     from sos.s3.auth.caller import Caller
 
 

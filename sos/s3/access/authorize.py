@@ -13,15 +13,24 @@ The ``Authorizer`` checks the limits of the access key beforehand. They are chec
 the caller has changed in a view.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import NotAllowed
 from sos.base.names.snapshot_names import is_alias
-from sos.catalog.schema.commands import CopyObject
-from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, ObjectLock
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.commands import Command, CopyObject, DeleteEntry
+from sos.catalog.schema.model import (
+    NOBODY,
+    ROOT_ACCOUNT,
+    AccountId,
+    BucketRecord,
+    ObjectLock,
+    ObjectRecord,
+    UploadRecord,
+)
+from sos.catalog.schema.results import ListedObject, Rejection, Result
+from sos.catalog.store.reading.views import View
 from sos.s3.access.actions import Permission, entry_permissions
 from sos.s3.access.decisions import Grant
 from sos.s3.access.evaluation import (
@@ -42,21 +51,15 @@ from sos.s3.access.policy.context import (
     with_version,
 )
 from sos.s3.access.principals.principal import Principal
+from sos.s3.auth.caller import Caller
 from sos.s3.errors import AccessDenied, S3Error
+from sos.s3.http.head import RequestHead
 from sos.s3.routing import operations as ops
+from sos.service.catalog_access.lookups import Lookups
 from sos.shared.canned_acls import NO_OP_ACLS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from sos.catalog.schema.commands import Command, DeleteEntry
-    from sos.catalog.schema.model import BucketRecord, ObjectRecord, UploadRecord
-    from sos.catalog.schema.results import ListedObject, Result
-    from sos.catalog.store.reading.views import View
-    from sos.s3.auth.caller import Caller
     from sos.s3.client import Client
-    from sos.s3.http.head import RequestHead
-    from sos.service.catalog_access.lookups import Lookups
 
 Check = Callable[[Principal, BucketRules], None]  # raises NotAllowed
 

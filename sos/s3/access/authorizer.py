@@ -2,25 +2,25 @@
 
 from typing import TYPE_CHECKING, Final
 
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.access.account import AccountAuthorization
 from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
 from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.evaluation import SharedState
 from sos.s3.access.limited_keys import check_limits, is_limited
+from sos.s3.auth.caller import Caller
+from sos.s3.auth.callers import Callers
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.errors import AccessDenied, InvalidRequest
+from sos.s3.exchange import Exchange
+from sos.s3.http.head import RequestHead
 from sos.s3.routing import operations as ops
+from sos.s3.routing.operations import Operation
+from sos.service.catalog_access.session import CatalogSession, SessionFactory
 
 if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import AccessKeyRecord
-    from sos.s3.auth.caller import Caller
-    from sos.s3.auth.callers import Callers
     from sos.s3.client import Client
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.exchange import Exchange
-    from sos.s3.http.head import RequestHead
-    from sos.s3.routing.operations import Operation
-    from sos.service.catalog_access.session import CatalogSession, SessionFactory
 
 # These concern the caller's own account, so no bucket policy or ACL applies to them.
 _ACCOUNT_OPERATIONS: Final = (ops.ListBuckets, ops.ListMirrorBuckets, ops.CreateBucket)

@@ -6,22 +6,18 @@ wildcard reveals no bucket, because it would otherwise replace that permission. 
 MinIO's rule instead.
 """
 
+from collections.abc import Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from sos.catalog.schema.model import BucketSetting
+from sos.catalog.schema.model import AccessKeyRecord, BucketRecord, BucketSetting
+from sos.catalog.store.reading.views import View
+from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.decisions import decide
 from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.principals.principal import Principal
 from sos.s3.access.reports.prediction import Target
 from sos.s3.access.reports.rights import RightsSummary
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.catalog.schema.model import AccessKeyRecord, BucketRecord
-    from sos.catalog.store.reading.views import View
-    from sos.s3.access.buckets.rules_cache import RulesCache
-    from sos.s3.access.principals.principal import Principal
 
 LIST_ALL: Final = "s3:ListAllMyBuckets"
 _BROWSE: Final = "ListObjectsV2"

@@ -3,12 +3,14 @@
 ``sos.s3.access.authorize`` decides when a request needs that, and fences its commands.
 """
 
+from collections.abc import Mapping
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
 from sos.base.names.kms_key import DEFAULT_KMS_KEY, KmsKey
 from sos.base.names.snapshot_names import is_alias, split_alias
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.commands import SeenSource
 from sos.catalog.schema.model import (
     NOBODY,
@@ -16,10 +18,14 @@ from sos.catalog.schema.model import (
     AccountId,
     BucketRecord,
     BucketSetting,
+    Encryption,
     EncryptionMode,
+    KmsLabel,
+    ObjectRecord,
     account_number,
 )
 from sos.catalog.schema.security.condition_keys import COPY_SOURCE, SLASHLESS_SOURCE
+from sos.catalog.store.reading.views import View
 from sos.s3.access.actions import (
     DELETE,
     PUT,
@@ -38,7 +44,7 @@ from sos.s3.access.buckets.acl import (
     simplified,
     unknown_grantee,
 )
-from sos.s3.access.buckets.rules_cache import read_rules
+from sos.s3.access.buckets.rules_cache import RulesCache, read_rules
 from sos.s3.access.decisions import Grant
 from sos.s3.access.fencing import FencingToken
 from sos.s3.access.history.bucket_snapshots import check_snapshot_operation
@@ -87,24 +93,18 @@ from sos.s3.access.policy.context import (
     with_version,
 )
 from sos.s3.access.policy.kms_denies import DECRYPT, GENERATE_DATA_KEY, KMS_ACTIONS
+from sos.s3.auth.caller import Caller
+from sos.s3.auth.callers import Callers
+from sos.s3.cluster_info import ClusterInfo
+from sos.s3.documents.tagging import Tags
 from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, NoSuchBucket
+from sos.s3.http.head import RequestHead
 from sos.s3.protocol.encryption import SSE_HEADER
 from sos.s3.routing import operations as ops
+from sos.service.catalog_access.lookups import Lookups
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import Encryption, KmsLabel, ObjectRecord
-    from sos.catalog.store.reading.views import View
-    from sos.s3.access.buckets.rules_cache import RulesCache
-    from sos.s3.auth.caller import Caller
-    from sos.s3.auth.callers import Callers
     from sos.s3.client import Client
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.documents.tagging import Tags
-    from sos.s3.http.head import RequestHead
-    from sos.service.catalog_access.lookups import Lookups
 
 _NO_CONTEXT: Final[dict[str, str]] = {}
 _NO_BUCKET: Final = -1  # No bucket has this id.

@@ -5,21 +5,20 @@ state has changed.
 """
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import (
+    Command,
     CompleteUpload,
     CopyObject,
     CreateUpload,
     DeleteObject,
     Idempotent,
     PutObject,
+    SeenSource,
 )
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.commands import Command, SeenSource
-    from sos.catalog.schema.model import AccessKeyId
+from sos.catalog.schema.model import AccessKeyId
 
 
 class FencingToken(NamedTuple):

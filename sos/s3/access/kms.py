@@ -5,11 +5,13 @@ it, and outside MinIO mode an anonymous caller has no use of the key. A bucket p
 its bucket. The actions of each operation are those of the S3 API reference.
 """
 
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import NotAllowed
-from sos.catalog.schema.model import NOBODY, KmsLabel
+from sos.base.names.kms_key import KmsKey
+from sos.catalog.schema.model import NOBODY, BucketRecord, Encryption, KmsLabel
 from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.actions import GET
 from sos.s3.access.decisions import Decision, Grant, decision_of
@@ -24,6 +26,7 @@ from sos.s3.access.policy.kms_denies import (
     assumed_keys,
 )
 from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.principals.principal import Principal
 from sos.s3.errors import AccessDenied
 from sos.s3.protocol.encryption import AWS_KMS, BUCKET_KEY_HEADER
 from sos.s3.routing import operations as ops
@@ -31,12 +34,7 @@ from sos.service.encryption.implied_keys import default_key, kept_key
 from sos.service.encryption.key_requests import ServerKey, kms_label_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.base.names.kms_key import KmsKey
-    from sos.catalog.schema.model import BucketRecord, Encryption
     from sos.catalog.store.reading.views import View
-    from sos.s3.access.principals.principal import Principal
 
 _NOT_DENIED: Final = Decision(Grant.OWNER, cause="no policy denies it, and it needs no Allow")
 _WITH_CHECKSUMS: Final = frozenset({"Checksum", "ObjectParts"})

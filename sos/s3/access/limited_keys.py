@@ -4,17 +4,15 @@
 level read or write. Each operation declares the level that it needs and what it touches.
 """
 
-from typing import TYPE_CHECKING, Any, assert_never
+from typing import Any, assert_never
 
 from sos.base.names.snapshot_names import is_alias
+from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope
 from sos.s3.routing.registry import declaration_of
 from sos.shared.canned_acls import OWNER_ONLY_ACLS
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.model import AccessKeyRecord
 
 
 class KeyLimitExceeded(

@@ -5,10 +5,12 @@ policy or an ACL (S3 User Guide, How Amazon S3 authorizes a request). ``decision
 policies of a user, role or session. The limits of an access key are checked separately.
 """
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator, Mapping
+from typing import Final, NamedTuple
 
 from sos.base.errors import NotAllowed
-from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId
+from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, ObjectRecord
+from sos.catalog.schema.results import ListedObject
 from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.actions import LIST, POLICY_ACTIONS, Permission
 from sos.s3.access.buckets.acl import (
@@ -28,16 +30,8 @@ from sos.s3.access.decisions import AS_OWNER, Decision, Grant, combine, decision
 from sos.s3.access.policy.conditions import EVERY_KEY
 from sos.s3.access.policy.model import Effect, Policy, PolicyRequest, Statement
 from sos.s3.access.principals.principal import Principal
-from sos.s3.errors import AccessDenied, MethodNotAllowed
+from sos.s3.errors import AccessDenied, MethodNotAllowed, S3Error
 from sos.shared.canned_acls import NO_OP_ACLS, OWNER_ONLY_ACLS, PRIVATE
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from sos.catalog.schema.model import ObjectRecord
-    from sos.catalog.schema.results import ListedObject
-    from sos.s3.errors import S3Error
-
 
 _LISTING_KEYS: Final = frozenset({"s3:prefix", "s3:delimiter", "s3:max-keys"})
 _FOLDERS_MAX: Final = 8  # each costs one evaluation of the policy

@@ -4,17 +4,15 @@ Most GETs then need two comparisons instead of an evaluation. The result can onl
 outside these prefixes gets the full evaluation.
 """
 
+from collections.abc import Iterable, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.catalog.schema.security.condition_keys import context_of_client
 from sos.s3.access.actions import GET
-from sos.s3.access.policy.model import S3_SCOPE, Effect
+from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, Statement
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from sos.s3.access.policy.model import Policy, Statement
     from sos.s3.access.principals.principal import Principal
 
 _PREFIXES_MAX: Final = 256  # for each layer; intersecting two layers takes quadratic time

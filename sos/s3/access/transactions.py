@@ -13,9 +13,10 @@ The command carries the access epoch and the versions that were read. If apply f
 the handler authorizes all parts again.
 """
 
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import NotAllowed
 from sos.base.names.snapshot_names import window_alias
@@ -28,16 +29,28 @@ from sos.catalog.schema.model import (
     STANDARD_CLASS,
     ChecksumAlgorithm,
     CopySourceCondition,
+    ObjectRecord,
     WriteCondition,
 )
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, SeenVersion, UndoKey, seen_version
+from sos.catalog.schema.transaction import (
+    CopyKey,
+    DeleteKey,
+    KeyCondition,
+    SeenVersion,
+    UndoKey,
+    seen_version,
+)
+from sos.catalog.store.reading.views import View
+from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.buckets.acl import acl_headers
 from sos.s3.access.buckets.rules_cache import read_rules
+from sos.s3.access.fencing import FencingToken
 from sos.s3.access.history.past_objects import PastKeys, check_past, decide_past
 from sos.s3.access.history.restored_objects import context_of_stored
 from sos.s3.access.policy.context import ENCRYPTION_CONTEXTS
 from sos.s3.auth.sigv4 import UNSIGNED
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidRequest, NoSuchBucket, S3Error
 from sos.s3.protocol.body_plan import BodyPlan
@@ -45,18 +58,8 @@ from sos.s3.protocol.checksums import DigestPlan
 from sos.s3.protocol.conditional import ANY, UNCONDITIONAL
 from sos.s3.protocol.copy_source import CopySource
 from sos.s3.routing import operations as ops
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from sos.catalog.schema.model import ObjectRecord
-    from sos.catalog.schema.transaction import KeyCondition
-    from sos.catalog.store.reading.views import View
-    from sos.s3.access.authorize import RequestAuthorization
-    from sos.s3.access.fencing import FencingToken
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.service.catalog_access.lookups import Lookups
-    from sos.service.objects.transaction_requests import PutData, Step
+from sos.service.catalog_access.lookups import Lookups
+from sos.service.objects.transaction_requests import PutData, Step
 
 _NO_BODY: Final = BodyPlan(UNSIGNED, DigestPlan(ChecksumAlgorithm.CRC64NVME), 0, 0, False)
 _IF_ABSENT: Final = CopySourceCondition(if_none_match=(ANY,))

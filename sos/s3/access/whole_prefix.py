@@ -5,8 +5,9 @@ the object is resolved against the caller, so a grant is certain. ``prediction``
 """
 
 import re
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,
@@ -18,11 +19,7 @@ from sos.s3.access.decisions import Decision
 from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, Resource, Statement
 from sos.s3.access.policy.patterns import Pattern
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.s3.access.principals.principal import Principal
+from sos.s3.access.principals.principal import Principal
 
 _OBJECT_KEYS: Final = (EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX, TAG_KEYS)
 _WILDCARD: Final = re.compile(r"[*?$]")

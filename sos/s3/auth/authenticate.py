@@ -6,11 +6,14 @@ credentials are rejected only after a lookup behind a read barrier. The later of
 and the trusted time decides their expiry.
 """
 
+from collections.abc import Callable, Container
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.trusted_time import TOLERANCE_MS
+from sos.catalog.store.reading.views import View
 from sos.s3.auth import sigv2
 from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.callers import Callers
@@ -20,23 +23,17 @@ from sos.s3.auth.sigv4 import (
     EVERY_REGION,
     Anonymous,
     Claim,
+    Verified,
     as_anonymous,
     parse_authorization,
     verify,
 )
 from sos.s3.errors import AccessDenied, InvalidAccessKeyId, InvalidToken, S3Error
+from sos.s3.http.head import RequestHead
+from sos.s3.routing.target import Target
+from sos.s3.settings import S3Settings
+from sos.service.catalog_access.client import CatalogClient
 from sos.shared.signing_keys import SigningKeys
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Container
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.store.reading.views import View
-    from sos.s3.auth.sigv4 import Verified
-    from sos.s3.http.head import RequestHead
-    from sos.s3.routing.target import Target
-    from sos.s3.settings import S3Settings
-    from sos.service.catalog_access.client import CatalogClient
 
 _CALLERS_MAX: Final = 2048
 # Bounds how long revoked credentials count as authenticated in requests that read no catalog.

@@ -4,12 +4,12 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccessKeyRecord, AccountId
+from sos.catalog.schema.security.identities import IdentityRecord
 from sos.s3.access.principals.principal import Principal, principal_of
 from sos.s3.access.readable_prefixes import ReadablePrefixes
 from sos.s3.errors import ExpiredToken, InvalidAccessKeyId
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.security.identities import IdentityRecord
     from sos.s3.auth.session_token import SessionClaims
 
 

@@ -5,35 +5,29 @@ see a change of access at the same log position.
 """
 
 import hmac
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from sos.base.timing.clock import SystemClock
+from sos.base.crypto.key_wrapping import KeyWrapper
+from sos.base.timing.clock import Clock, SystemClock
 from sos.catalog.rules.security.fencing import account_of, has_other_rights
 from sos.catalog.rules.security.identity_reader import IdentityReader, identity_state
-from sos.catalog.schema.model import AccessKeyId
+from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
+from sos.catalog.schema.security.identities import IdentityRecord
 from sos.catalog.schema.security.identity_tables import TOKEN_SEALS
 from sos.catalog.schema.security.master_keys import plain_secret, with_plain_secret
 from sos.catalog.schema.security.signers import NO_KEY, identity_id, revised_id
+from sos.catalog.store.reading.views import View
 from sos.config.master_key import MasterKeys
 from sos.s3.access.policy.context import context_of_session
 from sos.s3.access.principals import stored_principals as principals
 from sos.s3.access.principals.group_lockout import is_locked_out
-from sos.s3.access.principals.principal import principal_of
+from sos.s3.access.principals.principal import Principal, principal_of
 from sos.s3.auth.caller import Caller, unlimited_key
 from sos.s3.auth.session_endings import LAST_ENDING, is_ended
 from sos.s3.auth.session_token import SessionClaims, SessionKind, open_token
 from sos.s3.errors import InvalidAccessKeyId, InvalidToken, S3Error, SignatureDoesNotMatch
 from sos.service.catalog_access.lookups import caller_id, managed_key_id
-
-if TYPE_CHECKING:
-    from sos.base.crypto.key_wrapping import KeyWrapper
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import AccessKeyRecord, AccountId
-    from sos.catalog.schema.security.identities import IdentityRecord
-    from sos.catalog.store.reading.views import View
-    from sos.s3.access.principals.principal import Principal
 
 
 class Callers:

@@ -6,17 +6,15 @@ that is still unauthenticated gets a small buffer.
 """
 
 import hashlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.limits import KIB
 from sos.s3.errors import InvalidRequest
+from sos.s3.exchange import RawBody
+from sos.s3.http.head import RequestHead
 from sos.s3.protocol.body import read_piece
 from sos.s3.protocol.body_plan import has_body
 from sos.shared.signing_keys import ALGORITHM
-
-if TYPE_CHECKING:
-    from sos.s3.exchange import RawBody
-    from sos.s3.http.head import RequestHead
 
 BUFFERED_BYTES_MAX: Final = 64 * KIB
 _HEADER: Final = "x-amz-content-sha256"

@@ -5,13 +5,12 @@ newest ending at the time of its issue. Any later ending for that person invalid
 the result does not depend on the clocks of nodes.
 """
 
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
     from sos.catalog.rules.security.identity_reader import IdentityReader
     from sos.catalog.schema.security.identities import TokenSeal
     from sos.s3.auth.session_token import SessionClaims

@@ -1,15 +1,13 @@
 """The request headers and the result document of GetObjectAttributes. Pure."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.limits import LIST_KEYS_MAX
+from sos.catalog.schema.model import ObjectRecord, PartRecord
 from sos.s3.errors import InvalidArgument, InvalidRequest
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, checksum_text
 from sos.shared.xml_text import document, element
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.model import ObjectRecord, PartRecord
 
 ATTRIBUTES: Final = frozenset({"ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"})
 

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.rules.history.reads import CURSOR_BYTES, DiffPage, window_start_ms
 from sos.catalog.schema.results import Rejection
-from sos.catalog.schema.snapshots.history import ReleaseState
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, LostObject
+from sos.catalog.schema.snapshots.history import BucketSnapshot, ReleaseState
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error, SnapshotDataLost
 from sos.s3.protocol.xml import render_owner
@@ -15,8 +16,6 @@ from sos.shared.differences import ProtectionDifference
 from sos.shared.xml_text import document, element
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, LostObject
-    from sos.catalog.schema.snapshots.history import BucketSnapshot
     from sos.catalog.store.listing.list_past import PastPage
     from sos.service.buckets.snapshots import SnapshotPage
 

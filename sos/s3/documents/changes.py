@@ -1,5 +1,6 @@
 """Renders a page of the change feed as JSON. Pure. See docs/reference/s3-compatibility.md."""
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -7,8 +8,6 @@ import msgspec
 from sos.shared.dates import format_iso_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from sos.catalog.schema.feed.changes import CurrentVersion, Event
     from sos.catalog.schema.model import VersionNumber
     from sos.catalog.store.listing.changes import ChangePage

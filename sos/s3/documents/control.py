@@ -1,13 +1,11 @@
 """The documents of the S3 Control API, version 2018-08-20. Pure."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, Tags, parse_tag_nodes, render_tags
+from sos.s3.errors import S3Error
 from sos.s3.protocol.xml import parse_document, quoted
 from sos.shared.xml_text import DECLARATION, document, element
-
-if TYPE_CHECKING:
-    from sos.s3.errors import S3Error
 
 _NAMESPACE: Final = "http://awss3control.amazonaws.com/doc/2018-08-20/"
 

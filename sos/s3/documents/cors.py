@@ -3,19 +3,15 @@
 The first matching rule applies. See PutBucketCors in the S3 API, and the Fetch standard, 3.2.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.packing import pack, unpack
 from sos.base.values import value
 from sos.s3.errors import InvalidRequest, MalformedXML
-from sos.s3.protocol.xml import local_name, parse_document
+from sos.s3.protocol.xml import XmlNode, local_name, parse_document
 from sos.shared.xml_text import document, element
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sos.s3.protocol.xml import XmlNode
 
 Headers = list[tuple[str, str]]
 

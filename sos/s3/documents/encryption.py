@@ -1,16 +1,13 @@
 """Parses and renders a bucket's encryption configuration (S3 API: PutBucketEncryption). Pure."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.security.encryption_default import BucketEncryption
 from sos.s3.errors import InvalidArgument
 from sos.s3.protocol.encryption import AES256, AWS_KMS, algorithm_not_implemented
-from sos.s3.protocol.xml import child_named, child_texts, malformed, parse_document
+from sos.s3.protocol.xml import XmlNode, child_named, child_texts, malformed, parse_document
 from sos.shared.xml_text import document, element
-
-if TYPE_CHECKING:
-    from sos.base.names.kms_key import KmsKey
-    from sos.s3.protocol.xml import XmlNode
 
 _ROOT: Final = "ServerSideEncryptionConfiguration"
 _DEFAULT: Final = "ApplyServerSideEncryptionByDefault"

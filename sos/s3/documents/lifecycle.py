@@ -7,11 +7,13 @@ class, so it refuses transition rules.
 
 import hashlib
 from base64 import b64encode
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote
 
 from sos.catalog.schema.buckets.lifecycle import Rules, pack_rules
+from sos.catalog.schema.model import Expiry
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, check_tags
 from sos.s3.errors import (
     FeatureNotImplemented,
@@ -21,6 +23,7 @@ from sos.s3.errors import (
     S3Error,
 )
 from sos.s3.protocol.xml import (
+    XmlNode,
     child_named,
     child_texts,
     children_named,
@@ -30,12 +33,6 @@ from sos.s3.protocol.xml import (
 )
 from sos.shared.dates import format_http_date, parse_iso_ms
 from sos.shared.lifecycle_rule import DAY_MS, FilterForm, LifecycleRule
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.catalog.schema.model import Expiry
-    from sos.s3.protocol.xml import XmlNode
 
 RULES_MAX: Final = 1000
 MINIMUM_HEADER: Final = "x-amz-transition-default-minimum-object-size"

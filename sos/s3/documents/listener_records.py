@@ -5,19 +5,16 @@ URL-encoded, and the event has MinIO's name.
 """
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 import msgspec
 
+from sos.catalog.schema.feed.changes import FeedEntry
 from sos.catalog.schema.feed.minio_rules import minio_event_name
 from sos.catalog.schema.feed.notifications import EventSource, names_of_type
 from sos.s3.documents.event_records import event_record
 from sos.s3.errors import InvalidArgument
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from sos.catalog.schema.feed.changes import FeedEntry
 
 KEEP_ALIVE_LINE: Final = b'{"Records":[]}\n'
 _CONFIGURATION_ID: Final = "listener"

@@ -1,24 +1,20 @@
 """The request and response documents of multipart uploads. Pure."""
 
 from base64 import b64encode
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping, Sequence
+from typing import Final
 
 from sos.base.limits import LIST_KEYS_MAX, PARTS_MAX
 from sos.catalog.schema.commands import ListedPart
-from sos.catalog.schema.model import Checksum
+from sos.catalog.schema.model import AccountId, Checksum, PartRecord, Stored, UploadId, UploadRecord
+from sos.catalog.schema.results import UploadPage
 from sos.s3.documents.listing_xml import encoded, encoder, page_head
 from sos.s3.errors import InvalidRequest
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, checksum_text, parse_checksum_element
 from sos.s3.protocol.xml import XmlNode, child_texts, malformed, parse_document, render_owner
+from sos.s3.routing.operations import ListMultipartUploads, ListParts
 from sos.shared.dates import format_iso
 from sos.shared.xml_text import document, element
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from sos.catalog.schema.model import AccountId, PartRecord, Stored, UploadId, UploadRecord
-    from sos.catalog.schema.results import UploadPage
-    from sos.s3.routing.operations import ListMultipartUploads, ListParts
 
 _ELEMENT_PREFIX: Final = "Checksum"
 

@@ -7,7 +7,7 @@ using object key name filtering".
 import hashlib
 from dataclasses import replace
 from itertools import combinations
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.schema.feed.minio_rules import TAG_NAMES
@@ -22,11 +22,8 @@ from sos.catalog.schema.feed.notifications import (
 from sos.catalog.schema.feed.webhooks import webhook_of_arn
 from sos.s3.documents.listener_records import MINIO_TYPES, check_wildcards
 from sos.s3.errors import InvalidArgument
-from sos.s3.protocol.xml import child_texts, children_named, local_name, parse_document
+from sos.s3.protocol.xml import XmlNode, child_texts, children_named, local_name, parse_document
 from sos.shared.xml_text import document, element
-
-if TYPE_CHECKING:
-    from sos.s3.protocol.xml import XmlNode
 
 _ROOT: Final = "NotificationConfiguration"
 _ID_CHARS_MAX: Final = 255

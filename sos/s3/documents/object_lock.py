@@ -4,7 +4,8 @@ The formats are those of PutObjectLockConfiguration, PutObjectRetention and PutO
 the S3 API. ``sos.catalog.schema.buckets.object_lock`` decides what a lock forbids.
 """
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping
+from typing import Final
 
 from sos.catalog.schema.buckets.object_lock import DefaultRetention
 from sos.catalog.schema.model import LockMode, ObjectLock
@@ -12,9 +13,6 @@ from sos.s3.errors import InvalidArgument
 from sos.s3.protocol.xml import child_named, child_texts, malformed, parse_document
 from sos.shared.dates import format_iso_ms, parse_iso_ms
 from sos.shared.xml_text import document, element
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 MODE_HEADER: Final = "x-amz-object-lock-mode"
 UNTIL_HEADER: Final = "x-amz-object-lock-retain-until-date"

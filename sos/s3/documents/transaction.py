@@ -6,10 +6,11 @@ its index, in the message and in the element ``Operation`` or ``Condition``.
 
 import json
 import re
+from collections.abc import Awaitable, Callable, Sequence, Set
 from datetime import datetime
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.limits import (
     INLINE_BYTES_MAX,
@@ -20,7 +21,7 @@ from sos.base.limits import (
 )
 from sos.base.text.base64_text import decode_base64
 from sos.catalog.schema.fields import NO_HEADERS
-from sos.catalog.schema.model import CopySourceCondition
+from sos.catalog.schema.model import CopySourceCondition, StoredHeaders
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, UndoKey
 from sos.s3.errors import (
     EntityTooLarge,
@@ -33,13 +34,7 @@ from sos.s3.errors import (
 from sos.s3.http.head import check_header
 from sos.s3.protocol.conditional import parse_single_etag
 from sos.s3.protocol.metadata import META_PREFIX, parse_stored_headers
-from sos.service.objects.transaction_requests import PutData, TransactionRequest
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence, Set
-
-    from sos.catalog.schema.model import StoredHeaders
-    from sos.service.objects.transaction_requests import Step
+from sos.service.objects.transaction_requests import PutData, Step, TransactionRequest
 
 # A write that has this header gets the id of its change under the same name, for the op "undo".
 CHANGE_HEADER: Final = "x-sos-change"

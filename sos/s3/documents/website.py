@@ -4,18 +4,14 @@
 """
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection
+from typing import Final
 
 from sos.base.names.snapshot_names import NAME_RULES, is_snapshot_name
 from sos.catalog.schema.buckets.website import Pin, Redirect, RoutingRule, Website, unpack_website
 from sos.s3.errors import InvalidArgument, InvalidRequest
-from sos.s3.protocol.xml import child_named, child_texts, parse_document
+from sos.s3.protocol.xml import XmlNode, child_named, child_texts, parse_document
 from sos.shared.xml_text import document, element
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from sos.s3.protocol.xml import XmlNode
 
 ROOT: Final = "WebsiteConfiguration"
 _RULES_MAX: Final = 50

@@ -1,15 +1,16 @@
 """The ACL operations of buckets and objects, and GetBucketPolicyStatus."""
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from sos.catalog.schema.model import BucketSetting, Stored
 from sos.catalog.schema.results import Done, Rejection
 from sos.s3.access.buckets.acl import parse_acl_document, render_acl, simplified
 from sos.s3.access.limited_keys import check_object_acl
 from sos.s3.access.policy.parser import parse_bucket_policy
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.errors import NoSuchBucketPolicy
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.exchange import Exchange, Response, xml_response
+from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.handlers.versions import VersionFinder
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.display_names import with_display_names
@@ -20,18 +21,13 @@ from sos.s3.routing.operations import (
     PutBucketAcl,
     PutObjectAcl,
 )
+from sos.s3.settings import S3Settings
+from sos.service.buckets.service import BucketService
 from sos.service.catalog_access.session import conflict_attempts
+from sos.service.objects.reader import ObjectReader
+from sos.service.objects.service import ObjectService
 from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.shared.xml_text import document, element
-
-if TYPE_CHECKING:
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.s3.settings import S3Settings
-    from sos.service.buckets.service import BucketService
-    from sos.service.objects.reader import ObjectReader
-    from sos.service.objects.service import ObjectService
 
 
 class AclHandlers:

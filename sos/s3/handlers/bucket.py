@@ -1,13 +1,14 @@
 """The operations on buckets, including stubs for sub-resources that SOS does not implement."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.buckets.object_lock import pack_retention
-from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.results import Done, Rejection
+from sos.catalog.schema.model import BucketRecord, BucketSetting
+from sos.catalog.schema.results import Done, Rejection, Result
 from sos.s3.access.buckets.acl import accounts_in, simplified, unknown_grantee
 from sos.s3.access.limited_keys import needs_admin
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.create_bucket import (
     BucketConfiguration,
     check_location,
@@ -18,8 +19,8 @@ from sos.s3.documents.create_bucket import (
 from sos.s3.documents.subresources import render_subresource, states_default
 from sos.s3.documents.tagging import pack_tags
 from sos.s3.errors import FeatureNotImplemented
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.exchange import Exchange, Response, xml_response
+from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.xml import bucket_arn, parse_versioning, render_location, render_versioning
 from sos.s3.routing.operations import (
@@ -35,15 +36,8 @@ from sos.s3.routing.operations import (
     PutSubresource,
 )
 from sos.s3.routing.unsupported_headers import TIGRIS_ENABLE
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.schema.results import Result
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.s3.settings import S3Settings
-    from sos.service.buckets.service import BucketService
+from sos.s3.settings import S3Settings
+from sos.service.buckets.service import BucketService
 
 # In this region, creating one's own bucket again succeeds (S3 API: CreateBucket).
 _LENIENT_REGION: Final = "us-east-1"

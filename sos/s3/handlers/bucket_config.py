@@ -5,6 +5,7 @@ and not the bytes that the client sent.
 """
 
 import hashlib
+from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final
 
@@ -38,6 +39,7 @@ from sos.s3.access.buckets.bucket_settings import (
     render_ownership,
 )
 from sos.s3.access.buckets.publishing import IF_ACCESS_HEADER, Access
+from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.anonymous_only import (
     with_denies_of_versions,
     with_former_limit,
@@ -48,6 +50,7 @@ from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.minio_bucket import from_minio
 from sos.s3.access.policy.parser import parse_bucket_policy, split_bindings
 from sos.s3.access.policy.text import normalize_policy
+from sos.s3.access.principals.principal import Principal
 from sos.s3.documents.cors import (
     CorsRule,
     allow_all_rule,
@@ -100,32 +103,26 @@ from sos.s3.errors import (
     S3Error,
     ServerSideEncryptionConfigurationNotFoundError,
 )
-from sos.s3.exchange import Response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.exchange import Exchange, Response
+from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.handlers.slash_status import slash_status
 from sos.s3.handlers.website_setting import delete_website, put_website
 from sos.s3.handlers.website_status import website_status
+from sos.s3.http.head import RequestHead
 from sos.s3.protection.description import for_policy_reader
 from sos.s3.protection.mirrors import describe_original
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.encryption import check_key_id
 from sos.s3.routing.operations import DeleteBucketSetting, GetBucketSetting, PutBucketSetting
+from sos.s3.routing.target import Target
+from sos.s3.settings import S3Settings
+from sos.service.catalog_access.session import SessionFactory
 from sos.shared.leading_slash import render_leading_slash
 from sos.shared.lifecycle_document import PAUSED_HEADER, render_lifecycle
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
     from sos.s3.access.authorize import Check
-    from sos.s3.access.permissions import BucketRules
-    from sos.s3.access.principals.principal import Principal
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.s3.http.head import RequestHead
-    from sos.s3.routing.target import Target
-    from sos.s3.settings import S3Settings
     from sos.service.buckets.service import BucketService
-    from sos.service.catalog_access.session import SessionFactory
     from sos.service.encryption.defaults import EncryptionDefaults
 
 _CORS_REFUSED: Final = (

@@ -1,9 +1,11 @@
 """Serves the snapshot API. The ordinary handlers serve the objects of a snapshot."""
 
 import json
+from collections.abc import Hashable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind, TaskOptions, TaskPhase
 from sos.s3.access.actions import LIST
@@ -17,25 +19,17 @@ from sos.s3.access.limited_keys import check_bucket
 from sos.s3.documents import bucket_snapshots as documents
 from sos.s3.documents.create_bucket import check_location, new_bucket_settings, parse_create_bucket
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, NoSuchSnapshot, NoSuchTask
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.exchange import Exchange, Response, xml_response
+from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.handlers.website_setting import deploy_website
 from sos.s3.protection.forks import check_fork_readers
 from sos.s3.protection.tasks import task_differences
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing import operations as ops
+from sos.s3.settings import S3Settings
 from sos.service.buckets.lost_objects import find_unprotected_key, lost_in_diff
-from sos.service.buckets.snapshots import BucketCall
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable
-
-    from sos.base.timing.clock import Clock
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.s3.settings import S3Settings
-    from sos.service.buckets.snapshots import SnapshotService
+from sos.service.buckets.snapshots import BucketCall, SnapshotService
 
 _HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-store"))
 

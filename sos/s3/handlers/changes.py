@@ -1,32 +1,26 @@
 """Serves a bucket's change feed: pages with long polling, and MinIO's stream of notifications."""
 
+import asyncio
+from collections.abc import AsyncGenerator, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
 from sos.catalog.schema.feed import cursors
+from sos.catalog.schema.feed.changes import Event
 from sos.catalog.schema.feed.minio_rules import is_selected, passes_filters
 from sos.catalog.schema.feed.notifications import EventSource
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.listing.changes import NotRecording
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.changes import render_changes
 from sos.s3.documents.listener_records import KEEP_ALIVE_LINE, render_lines
 from sos.s3.errors import ChangeFeedNotEnabled, CursorExpired, InvalidArgument, S3Error
-from sos.s3.exchange import Response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.exchange import Exchange, Response
+from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.routing.operations import GetBucketChanges, ListenBucketNotification
-from sos.service.feed.changes import FeedPage, FeedQuery
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import AsyncGenerator, Iterator
-
-    from sos.catalog.schema.feed.changes import Event
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.service.feed.changes import ChangeService
+from sos.service.feed.changes import ChangeService, FeedPage, FeedQuery
 
 _PAGE_HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-store"))
 _STREAM_HEADERS: Final = (

@@ -5,22 +5,20 @@ from typing import TYPE_CHECKING, Any, Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.objects.undo import change_id
-from sos.catalog.schema.model import Stored, account_number
+from sos.catalog.schema.model import BucketRecord, Stored, account_number
 from sos.catalog.schema.results import Rejection, Transacted
 from sos.s3.documents.transaction import CHANGE_HEADER
 from sos.s3.error_map import Subject, s3_error_for
-from sos.s3.errors import AccessDenied
+from sos.s3.errors import AccessDenied, S3Error
 from sos.s3.exchange import Exchange, Response
 from sos.s3.protocol.retries import parse_invocation
+from sos.s3.routing.operations import BucketOperation
 from sos.s3.routing.registry import DECLARATIONS
+from sos.service.objects.requests import Invocation
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import BucketRecord
     from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.errors import S3Error
-    from sos.s3.routing.operations import BucketOperation
     from sos.service.buckets.service import BucketService
-    from sos.service.objects.requests import Invocation
 
 
 DELETE_MARKER_HEADER: Final = ("x-amz-delete-marker", "true")

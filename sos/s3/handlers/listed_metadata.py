@@ -4,29 +4,25 @@ An entry shows only what HeadObject and GetObjectTagging would give the caller.
 """
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from sos.base.errors import NotAllowed
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.rules.trusted_time import enforced_lock
-from sos.catalog.schema.model import EncryptionMode
-from sos.catalog.schema.results import VersionPage
+from sos.catalog.schema.model import BucketRecord, EncryptionMode, ObjectLock, ObjectRecord
+from sos.catalog.schema.results import KeyPage, VersionPage
+from sos.catalog.store.reading.views import View
+from sos.s3.access.authorize import RequestAuthorization
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.listing_xml import render_user_metadata, render_user_tags
 from sos.s3.documents.object_lock import lock_headers
+from sos.s3.exchange import Exchange
 from sos.s3.http.cooperative import TimeSlicer
 from sos.s3.protocol.conditional import UNCONDITIONAL
 from sos.s3.protocol.encryption import encryption_headers
 from sos.s3.protocol.metadata import minio_metadata
 from sos.s3.routing.operations import HeadObject
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, ObjectLock, ObjectRecord
-    from sos.catalog.schema.results import KeyPage
-    from sos.catalog.store.reading.views import View
-    from sos.s3.access.authorize import RequestAuthorization
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.exchange import Exchange
 
 
 class _Listed(NamedTuple):

@@ -1,18 +1,24 @@
 """Lists buckets, keys and object versions. Each page comes from one catalog view."""
 
-from typing import TYPE_CHECKING
-
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NULL_VERSION
-from sos.catalog.schema.results import Rejection, VersionPosition
-from sos.s3.documents.listing import ListPosition, list_position, page_buckets, seal_token
+from sos.catalog.schema.results import KeyPage, Rejection, VersionPage, VersionPosition
+from sos.s3.cluster_info import ClusterInfo
+from sos.s3.documents.listing import (
+    ListParameters,
+    ListPosition,
+    list_position,
+    page_buckets,
+    seal_token,
+)
 from sos.s3.documents.listing_xml import (
     render_list_buckets,
     render_list_objects,
     render_list_objects_v2,
     render_list_versions,
 )
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.exchange import Exchange, Response, xml_response
+from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.handlers.listed_metadata import ListedMetadata
 from sos.s3.protocol.display_names import with_display_names
 from sos.s3.protocol.version_ids import parse_position_marker, position_marker
@@ -23,16 +29,8 @@ from sos.s3.routing.operations import (
     ListObjectsV2,
     ListObjectVersions,
 )
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.results import KeyPage, VersionPage
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.documents.listing import ListParameters
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.s3.settings import S3Settings
-    from sos.service.buckets.service import BucketService
+from sos.s3.settings import S3Settings
+from sos.service.buckets.service import BucketService
 
 
 class ListingHandlers:

@@ -1,17 +1,21 @@
 """Serves the mirror API. No other S3 operation returns ciphertext or a data key."""
 
+from collections.abc import Awaitable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.names.kms_key import KmsKey
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.mirroring.mirror_leases import LEASES_MAX
 from sos.catalog.schema.results import Rejection
+from sos.catalog.store.reading.views import View
 from sos.s3.access.policy.kms_denies import DECRYPT
 from sos.s3.documents.bucket_snapshots import parse_diff_cursor
 from sos.s3.errors import InvalidArgument, MirrorSourceChanged, TooManySnapshots
-from sos.s3.exchange import Response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.exchange import Exchange, Response
+from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.protection.mirror_source import describe_source
 from sos.s3.routing import operations as ops
 from sos.service.buckets.snapshots import BucketCall
@@ -21,17 +25,8 @@ from sos.service.mirror.inventory import read_inventory
 from sos.service.mirror.messages import CONTENT_TYPE, Buckets
 from sos.service.mirror.pages import PageQuery
 from sos.service.mirror.source import MirrorSource, SourceChanged, describe_buckets
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
-    from sos.base.names.kms_key import KmsKey
-    from sos.base.timing.clock import Clock
-    from sos.catalog.store.reading.views import View
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.service.objects.parts import Segment
-    from sos.service.services import Services
+from sos.service.objects.parts import Segment
+from sos.service.services import Services
 
 _HEADERS: Final = (("Content-Type", CONTENT_TYPE), ("Cache-Control", "no-store"))
 

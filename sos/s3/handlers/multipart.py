@@ -2,13 +2,21 @@
 
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from sos.base.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
 from sos.catalog.rules.objects.multipart import part_refusal, whole_algorithm
-from sos.catalog.schema.model import ALWAYS, EncryptionMode, Stored
-from sos.catalog.schema.results import Done, PartFault, PartRefused, Rejection, UploadCreated
+from sos.catalog.schema.commands import ListedPart
+from sos.catalog.schema.model import ALWAYS, EncryptionMode, Stored, UploadRecord
+from sos.catalog.schema.results import (
+    Done,
+    PartFault,
+    PartRefused,
+    Rejection,
+    Result,
+    UploadCreated,
+)
 from sos.catalog.store.reading.views import View
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.lifecycle import abort_headers, expiration_headers
 from sos.s3.documents.multipart import (
     parse_complete,
@@ -25,9 +33,11 @@ from sos.s3.errors import (
     InvalidPart,
     InvalidPartOrder,
     InvalidRequest,
+    S3Error,
 )
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import change_headers, handles, invocation_if
+from sos.s3.exchange import Exchange, Response, xml_response
+from sos.s3.handlers.common import BucketChecker, change_headers, handles, invocation_if
+from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import COMPOSITE, FULL_OBJECT, TYPE_HEADER, checksum_header
 from sos.s3.protocol.display_names import with_display_names
@@ -48,7 +58,10 @@ from sos.s3.routing.operations import (
     UploadPart,
     UploadPartCopy,
 )
+from sos.s3.settings import S3Settings
+from sos.service.encryption.defaults import EncryptionDefaults
 from sos.service.encryption.key_requests import kms_label_of
+from sos.service.objects.multipart import UploadService
 from sos.service.objects.requests import (
     CompleteRequest,
     CreateUploadRequest,
@@ -56,19 +69,6 @@ from sos.service.objects.requests import (
     ObjectRef,
     PartCopyRequest,
 )
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.commands import ListedPart
-    from sos.catalog.schema.model import UploadRecord
-    from sos.catalog.schema.results import Result
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.errors import S3Error
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.s3.http.upload_admission import UploadAdmission
-    from sos.s3.settings import S3Settings
-    from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.objects.multipart import UploadService
 
 
 class MultipartHandlers:

@@ -1,10 +1,12 @@
 """GetObjectRetention, PutObjectRetention, GetObjectLegalHold, PutObjectLegalHold."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import ObjectLock, Stored
 from sos.catalog.schema.results import Rejection
 from sos.s3.access.policy.context import context_of_lock
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.object_lock import (
     parse_legal_hold,
     parse_retention,
@@ -12,20 +14,14 @@ from sos.s3.documents.object_lock import (
     render_retention,
 )
 from sos.s3.errors import NoSuchObjectLockConfiguration
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import handles
+from sos.s3.exchange import Exchange, Response, xml_response
+from sos.s3.handlers.common import BucketChecker, handles
 from sos.s3.handlers.versions import VersionFinder
 from sos.s3.protocol.body import read_document
 from sos.s3.routing.operations import GetObjectLock, PutObjectLock
+from sos.service.objects.reader import ObjectReader
 from sos.service.objects.requests import LockRequest
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.service.objects.reader import ObjectReader
-    from sos.service.objects.service import ObjectService
+from sos.service.objects.service import ObjectService
 
 _LEGAL_HOLD: Final = "legal-hold"
 

@@ -1,20 +1,23 @@
 """GetObject, HeadObject, and the reads of an object's tags, attributes and annotations."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Corruption
+from sos.base.timing.clock import Clock
 from sos.base.values import value
 from sos.catalog.schema.fields import NO_HEADERS
-from sos.catalog.schema.model import STANDARD_CLASS, StoredHeaders
+from sos.catalog.schema.model import STANDARD_CLASS, ObjectRecord, StoredHeaders
 from sos.catalog.schema.results import Rejection
+from sos.s3.access.authorize import RequestAuthorization
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.attributes import render_attributes
 from sos.s3.documents.lifecycle import expiration_headers
 from sos.s3.documents.object_lock import lock_headers
 from sos.s3.documents.subresources import render_no_annotations
 from sos.s3.documents.tagging import render_tagging
-from sos.s3.errors import MethodNotAllowed, NoSuchKey
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import DELETE_MARKER_HEADER, handles, rejected
+from sos.s3.errors import MethodNotAllowed, NoSuchKey, S3Error
+from sos.s3.exchange import Exchange, Response, xml_response
+from sos.s3.handlers.common import DELETE_MARKER_HEADER, BucketChecker, handles, rejected
 from sos.s3.protocol.checksums import (
     COMPOSITE,
     FULL_OBJECT,
@@ -42,19 +45,9 @@ from sos.s3.routing.operations import (
     VersionOperation,
 )
 from sos.service.encryption.key_requests import check_customer_key
-from sos.service.objects.requests import ObjectRef
+from sos.service.objects.reader import ObjectReader
+from sos.service.objects.requests import FoundObject, ObjectRef
 from sos.shared.dates import format_http_date
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import ObjectRecord
-    from sos.s3.access.authorize import RequestAuthorization
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.errors import S3Error
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.service.objects.reader import ObjectReader
-    from sos.service.objects.requests import FoundObject
 
 # A key can be overwritten, and its blob deleted, between the read barrier and the first byte.
 READ_ATTEMPTS_MAX: Final = 3

@@ -2,34 +2,44 @@
 
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import NotAllowed, Unavailable
 from sos.base.limits import DELETE_KEYS_MAX
 from sos.base.timing.batch_size import TARGET_S, batch_sizes
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.commands import DeleteEntry
 from sos.catalog.schema.model import ALWAYS, Stored
-from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection
+from sos.catalog.schema.results import Deleted, DeletedMany, Done, Rejection, Result
 from sos.s3.access.policy.context import context_of_tags
 from sos.s3.audit import DONE, ChangeAudit
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.lifecycle import expiration_headers
-from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
+from sos.s3.documents.tagging import OBJECT_TAGS_MAX, Tags, parse_tagging
 from sos.s3.error_map import Subject, s3_error_for, unavailable_error
 from sos.s3.errors import AccessDenied, InvalidArgument, S3Error
-from sos.s3.exchange import Response, xml_response
+from sos.s3.exchange import Exchange, Response, xml_response
 from sos.s3.handlers.common import (
     DELETE_MARKER_HEADER,
+    BucketChecker,
     change_headers,
     handles,
     invocation_if,
     rejected,
 )
 from sos.s3.http.cooperative import TimeSlicer
+from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.leading_slash import only_slashes, resolve_deletes
 from sos.s3.protocol.body import Upload, read_document
 from sos.s3.protocol.checksums import (
     checksum_headers,
 )
-from sos.s3.protocol.xml import parse_delete, render_copy_result, render_delete_result
+from sos.s3.protocol.xml import (
+    DeleteRequest,
+    parse_delete,
+    render_copy_result,
+    render_delete_result,
+)
 from sos.s3.routing.operations import (
     CopyObject,
     DeleteObject,
@@ -40,21 +50,10 @@ from sos.s3.routing.operations import (
     VersionOperation,
 )
 from sos.service.catalog_access.session import conflict_attempts
+from sos.service.encryption.defaults import EncryptionDefaults
+from sos.service.objects.copying import CopyService
 from sos.service.objects.requests import CopyRequest, Invocation, ObjectRef, PutRequest
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.commands import DeleteEntry
-    from sos.catalog.schema.results import Result
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.documents.tagging import Tags
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.s3.http.upload_admission import UploadAdmission
-    from sos.s3.protocol.xml import DeleteRequest
-    from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.objects.copying import CopyService
-    from sos.service.objects.service import ObjectService
+from sos.service.objects.service import ObjectService
 
 # This marks a version id that SOS never issued, so that apply cannot take it for "null".
 _FOREIGN_ID_PREFIX: Final = "?"

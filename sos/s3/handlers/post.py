@@ -1,17 +1,22 @@
 """PostObject: an upload from an HTML form, authenticated by a signed policy in its fields."""
 
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
 from sos.base.names.bucket_names import is_bucket_name
-from sos.catalog.schema.model import Stored
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.model import Stored, StoredHeaders
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.reading.views import View
+from sos.s3.access.authorizer import Authorizer
 from sos.s3.access.policy.context import FORM
+from sos.s3.auth.authenticate import Authenticator
 from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.auth.post_policy import (
+    PostPolicy,
     check_policy,
     claimed_access_key,
     expand_file_name,
@@ -19,6 +24,7 @@ from sos.s3.auth.post_policy import (
     parse_policy,
 )
 from sos.s3.auth.sigv4 import UNSIGNED
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.object_lock import LOCK_HEADERS, parse_lock_headers
 from sos.s3.documents.tagging import OBJECT_TAGS_MAX, parse_tagging
 from sos.s3.error_map import Subject, s3_error_for
@@ -30,8 +36,8 @@ from sos.s3.errors import (
     MalformedPOSTRequest,
     NoSuchBucket,
 )
-from sos.s3.exchange import XML, Response
-from sos.s3.http.head import check_header
+from sos.s3.exchange import XML, RawBody, Response
+from sos.s3.http.head import RequestHead, check_header
 from sos.s3.leading_slash import resolve_key
 from sos.s3.protocol.body import read_piece
 from sos.s3.protocol.checksums import BodyDigests, DigestPlan, checksum_headers, parse_digests
@@ -52,27 +58,17 @@ from sos.s3.protocol.metadata import (
 from sos.s3.routing.addressing import object_url
 from sos.s3.routing.operations import PostObject
 from sos.s3.routing.operations.common import parse_new_object_acl
+from sos.s3.routing.target import Target as RequestTarget
 from sos.s3.routing.unsupported_headers import refuse_headers
+from sos.s3.settings import S3Settings
+from sos.service.catalog_access.session import SessionFactory
+from sos.service.encryption.defaults import EncryptionDefaults
 from sos.service.objects.requests import ObjectRef, PutRequest, UploadDigests
+from sos.service.objects.service import ObjectService
 from sos.shared.xml_text import DECLARATION, element
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import StoredHeaders
-    from sos.s3.access.authorizer import Authorizer
-    from sos.s3.auth.authenticate import Authenticator
-    from sos.s3.auth.post_policy import PostPolicy
     from sos.s3.client import Client
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.exchange import RawBody
-    from sos.s3.http.head import RequestHead
-    from sos.s3.routing.target import Target as RequestTarget
-    from sos.s3.settings import S3Settings
-    from sos.service.catalog_access.session import SessionFactory
-    from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.objects.service import ObjectService
 
 # A form is not authenticated by these HTTP headers, and they do not affect what it stores.
 _INEFFECTIVE_HEADERS: Final = ("x-amz-", "if-", "authorization")

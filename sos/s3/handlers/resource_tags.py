@@ -1,23 +1,17 @@
 """S3 Control's ListTagsForResource, TagResource and UntagResource, for buckets."""
 
 import hashlib
-from typing import TYPE_CHECKING
+from collections.abc import Set
 
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.results import Done, Rejection
 from sos.s3.documents.control import parse_tag_request, render_resource_tags
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, Tags, check_tags, pack_tags, unpack_tags
-from sos.s3.exchange import Response, xml_response
-from sos.s3.handlers.common import handles, rejected
+from sos.s3.exchange import Exchange, Response, xml_response
+from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.protocol.body import read_document
 from sos.s3.routing.operations import ListTagsForResource, TagResource, UntagResource
-
-if TYPE_CHECKING:
-    from collections.abc import Set
-
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.service.buckets.service import BucketService
+from sos.service.buckets.service import BucketService
 
 
 class ResourceTagHandlers:

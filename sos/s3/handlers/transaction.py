@@ -2,16 +2,20 @@
 
 import asyncio
 import hashlib
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import NotAllowed
 from sos.base.limits import KIB
-from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
+from sos.base.timing.clock import Clock
+from sos.catalog.schema.results import Rejection, Result, Transacted, TransactionRefused
 from sos.catalog.schema.transaction import CopyKey, KeyCondition, UndoKey
+from sos.catalog.store.reading.views import View
 from sos.s3.access.transactions import TransactionAuthorizer, undo_error
 from sos.s3.audit import DONE, ChangeAudit
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.documents.transaction import (
     about_condition,
     about_step,
@@ -21,31 +25,19 @@ from sos.s3.documents.transaction import (
 )
 from sos.s3.error_map import Subject, s3_error_for
 from sos.s3.errors import AccessDenied, MaxMessageLengthExceeded, PreconditionFailed, S3Error
-from sos.s3.exchange import Response
-from sos.s3.handlers.common import change_headers, handles, rejected
+from sos.s3.exchange import Exchange, Response
+from sos.s3.handlers.common import BucketChecker, change_headers, handles, rejected
 from sos.s3.http.cooperative import TimeSlicer
+from sos.s3.http.upload_admission import UploadAdmission
 from sos.s3.leading_slash import resolve_transaction
 from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing.operations import RenameObject, Transaction
 from sos.service.catalog_access.session import conflict_attempts
-from sos.service.objects.transaction_requests import PutData, TransactionRequest
-from sos.service.objects.transactions import Commit, TransactionTooLarge
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.results import Result
-    from sos.catalog.store.reading.views import View
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.exchange import Exchange
-    from sos.s3.handlers.common import BucketChecker
-    from sos.s3.http.upload_admission import UploadAdmission
-    from sos.service.encryption.defaults import EncryptionDefaults
-    from sos.service.encryption.key_requests import EncryptionRequest
-    from sos.service.objects.transaction_requests import Step
-    from sos.service.objects.transactions import Call, TransactionService
+from sos.service.encryption.defaults import EncryptionDefaults
+from sos.service.encryption.key_requests import EncryptionRequest
+from sos.service.objects.transaction_requests import PutData, Step, TransactionRequest
+from sos.service.objects.transactions import Call, Commit, TransactionService, TransactionTooLarge
 
 _JSON: Final = (("Content-Type", "application/json"),)
 # The command of a smaller document fits into a log entry, unless authorization adds to it.

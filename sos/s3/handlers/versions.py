@@ -1,18 +1,13 @@
 """Finds the object version that an ACL or object lock operation addresses."""
 
-from typing import TYPE_CHECKING
-
 from sos.catalog.schema.results import Rejection
+from sos.s3.cluster_info import ClusterInfo
 from sos.s3.error_map import Subject, s3_error_for
-from sos.service.objects.requests import ObjectRef
-
-if TYPE_CHECKING:
-    from sos.s3.cluster_info import ClusterInfo
-    from sos.s3.errors import S3Error
-    from sos.s3.exchange import Exchange
-    from sos.s3.routing.operations import VersionOperation
-    from sos.service.objects.reader import ObjectReader
-    from sos.service.objects.requests import FoundObject
+from sos.s3.errors import S3Error
+from sos.s3.exchange import Exchange
+from sos.s3.routing.operations import VersionOperation
+from sos.service.objects.reader import ObjectReader
+from sos.service.objects.requests import FoundObject, ObjectRef
 
 
 class VersionFinder:

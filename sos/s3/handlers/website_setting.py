@@ -4,7 +4,7 @@ AWS's clients cannot state the extensions, so a PUT keeps those that its documen
 """
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import NotAllowed
 from sos.base.names.admin_actions import DEPLOY_WEBSITE
@@ -13,17 +13,15 @@ from sos.catalog.schema.results import Done, Rejection
 from sos.s3.access.actions import GET
 from sos.s3.access.history.bucket_snapshots import PUT_WEBSITE, check_bucket_action
 from sos.s3.access.history.past_objects import PastKeys, check_past
+from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.model import Effect
+from sos.s3.access.principals.principal import Principal
 from sos.s3.documents.website import ROOT, parse_website
 from sos.s3.errors import SnapshotInUse
+from sos.s3.exchange import Exchange
 from sos.s3.handlers.common import rejected
 from sos.s3.protocol.xml import child_texts, parse_document
 from sos.s3.routing.operations import READ_SNAPSHOT
-
-if TYPE_CHECKING:
-    from sos.s3.access.permissions import BucketRules
-    from sos.s3.access.principals.principal import Principal
-    from sos.s3.exchange import Exchange
 
 # A pin decides which objects the public reads, including deleted ones.
 _PIN_ACTIONS: Final = (READ_SNAPSHOT, "s3:putbucketpolicy")

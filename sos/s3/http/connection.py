@@ -12,16 +12,14 @@ The connection guarantees the following:
 
 import asyncio
 import re
-from typing import TYPE_CHECKING, Final, Protocol, cast
+from collections.abc import Callable
+from typing import Final, Protocol, cast
 
 from sos.base.limits import HEADERS_S_MAX, KIB
 from sos.net import tcp
 from sos.s3.http.delivery import DeliveryPeriod, Progress
 from sos.s3.http.parser import HEAD_BYTES_MAX, WireError, WireHead, cannot_be_head, parse_head
 from sos.s3.http.request_body import BodyTruncated, ClientGone, ClientTimeout, RequestBody
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 # A load balancer must close an idle connection first, or it may send a request into a closing one.
 # Some keep theirs for 600 s.

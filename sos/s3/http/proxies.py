@@ -12,14 +12,12 @@ the proxy's connection. A client given as ``unknown`` or ``_name`` has no ``aws:
 """
 
 import re
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.s3.errors import AccessDenied
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
 
 _HOPS_MAX: Final = 32
 _NODE_CHARS_MAX: Final = 100

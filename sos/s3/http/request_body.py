@@ -3,7 +3,7 @@
 import asyncio
 from copy import copy
 from math import inf
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from sos.base.limits import (
     BODY_IDLE_S_MAX,
@@ -13,10 +13,7 @@ from sos.base.limits import (
     DRAIN_BYTES_MAX,
     KIB,
 )
-from sos.s3.http.parser import CONTINUE, TransferDecoder, WireError
-
-if TYPE_CHECKING:
-    from sos.s3.http.parser import WireHead
+from sos.s3.http.parser import CONTINUE, TransferDecoder, WireError, WireHead
 
 # The connection stops reading at this many queued bytes, until the handler sets its own limit.
 QUEUE_BYTES_MAX: Final = 128 * KIB

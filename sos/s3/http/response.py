@@ -12,18 +12,14 @@ ones.
 """
 
 import asyncio
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.limits import BLOCK_BYTES, KIB, MIB, STREAMED_BYTES_MAX
 from sos.host.memory.memory_budget import MemoryBudget
-from sos.s3.http.connection import WRITE_QUEUE_BYTES_MAX
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from sos.s3.exchange import ByteStream
-    from sos.s3.http.connection import Connection
+from sos.s3.exchange import ByteStream
+from sos.s3.http.connection import WRITE_QUEUE_BYTES_MAX, Connection
 
 # The memory of a full-speed stream whose client has stalled: the queued block and the next one.
 _SHARE_BYTES: Final = 2 * BLOCK_BYTES

@@ -1,8 +1,11 @@
 """The S3 port's server: accepts connections, enforces limits and deadlines, and drains on close."""
 
 import asyncio
+import socket
+import ssl
+from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from sos.base.limits import DRAIN_S_MAX, FEED_WAITERS_MAX, GIB, KIB, LISTEN_BACKLOG
 from sos.base.reporting.telemetry import log
@@ -12,17 +15,10 @@ from sos.net.connection_limits import connection_limit
 from sos.net.listener import Listener, adopt
 from sos.net.tls_handshake import accept_tls
 from sos.s3.errors import SlowDown
-from sos.s3.http.connection import LINGER_S_MAX, Connection, half_close
+from sos.s3.http.connection import LINGER_S_MAX, Connection, RequestHandler, half_close
 from sos.s3.http.parser import render_head
 from sos.s3.http.unauthenticated import UnauthenticatedConnections
 from sos.shared.xml_text import DECLARATION, element
-
-if TYPE_CHECKING:
-    import socket
-    import ssl
-    from collections.abc import Callable, Coroutine
-
-    from sos.s3.http.connection import RequestHandler
 
 # One timer checks the deadlines of all connections. That is precise enough, because they are
 # seconds long.

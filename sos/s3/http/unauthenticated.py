@@ -6,14 +6,11 @@ Without that threshold, each new connection would evict the previous one, and no
 """
 
 from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.limits import KIB
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
 
 # A connection is charged this amount plus the bytes that it has sent, so that a burst of small
 # requests is not evicted.

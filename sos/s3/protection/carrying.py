@@ -12,13 +12,13 @@ confirms the namesake. The grant matches again if the policy returns to its orig
 
 import json
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, BucketSetting, account_named
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.access.policy.binding import find_account, unique_id_of, with_statements
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.namesakes import names_of
@@ -45,9 +45,6 @@ from sos.s3.protection.named_policy import (
     renamed,
     without_name_condition,
 )
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.row_reader import RowReader
 
 
 def carry(

@@ -18,11 +18,13 @@ from typing import TYPE_CHECKING, Final
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord
 from sos.catalog.schema.security.condition_keys import EXISTING_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.access.actions import GET, LIST, Permission
 from sos.s3.access.decisions import Decision
 from sos.s3.access.limited_keys import allows_key
 from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
+from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.kms_denies import DECRYPT, OBJECT_ARN
 from sos.s3.access.policy.model import (
     ARN_PREFIX,
@@ -50,8 +52,6 @@ from sos.s3.protection.identity_rights import undecided_conditions
 from sos.s3.routing.operations import READ_SNAPSHOT
 
 if TYPE_CHECKING:
-    from sos.catalog.store.reading.row_reader import RowReader
-    from sos.s3.access.policy.conditions import Condition
     from sos.service.catalog_access.session import CatalogSession
 
 _OBJECT_READS: Final = (GET, "s3:getobjectversion")

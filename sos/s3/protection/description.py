@@ -4,7 +4,6 @@ import hashlib
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
-from typing import TYPE_CHECKING
 
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default
 from sos.catalog.rules.buckets.lifecycle import is_paused
@@ -24,6 +23,7 @@ from sos.catalog.schema.model import (
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES, POLICIES
 from sos.catalog.schema.tables import SCHEDULES
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.access.actions import WITH_SOS_ACTIONS
 from sos.s3.access.buckets.acl import accounts_in
 from sos.s3.access.policy.binding import find_account
@@ -36,9 +36,6 @@ from sos.s3.access.principals.group_lockout import without_stale_lockout
 from sos.s3.access.principals.principal import principal_of
 from sos.s3.access.principals.stored_principals import identity_arn
 from sos.s3.protection.named_policy import UNCONFIRMED, NamedPolicy
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.row_reader import RowReader
 
 # For each rule: whether it denies, and a text of what it covers.
 _Rules = tuple[tuple[bool, str], ...]

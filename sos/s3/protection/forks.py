@@ -1,18 +1,14 @@
 """Stops a fork that someone could read although the source refuses them."""
 
-from typing import TYPE_CHECKING
-
 from sos.catalog.schema.model import AccountId
+from sos.catalog.store.reading.views import View
 from sos.s3.access.buckets.rules_cache import read_rules, rules_in
 from sos.s3.access.principals.principal import principal_of
+from sos.s3.auth.caller import Caller
 from sos.s3.errors import DeniedReaders
 from sos.s3.protection.denied_readers import PlannedCopy, find_denied_readers
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.views import View
-    from sos.s3.auth.caller import Caller
-    from sos.s3.routing.operations import ForkBucket
-    from sos.service.catalog_access.session import CatalogSession
+from sos.s3.routing.operations import ForkBucket
+from sos.service.catalog_access.session import CatalogSession
 
 
 def may_see_details(caller: Caller, owner: AccountId) -> bool:

@@ -11,13 +11,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import lru_cache
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS
 from sos.base.names.leading_slash import without_leading_slash
+from sos.catalog.schema.model import AccessKeyRecord, BucketRecord
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.access.actions import BYPASS, GET, LIST, PUT
 from sos.s3.access.limited_keys import is_limited
+from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.kms_denies import CALLER_ACCOUNT, KMS_ACTIONS, OBJECT_ARN
 from sos.s3.access.policy.model import Effect, Policy, Statement
 from sos.s3.access.policy.patterns import Pattern, Template, unescape_pattern
@@ -30,11 +33,6 @@ from sos.s3.protection.description import paths_in
 from sos.s3.routing.declaration import KeyScope
 from sos.s3.routing.operations import READ_SNAPSHOT
 from sos.service.mirror.messages import Layers, Rule
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.model import AccessKeyRecord, BucketRecord
-    from sos.catalog.store.reading.row_reader import RowReader
-    from sos.s3.access.policy.conditions import Condition
 
 
 def _actions_with(*scopes: KeyScope) -> frozenset[str]:

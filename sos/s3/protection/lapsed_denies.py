@@ -5,21 +5,19 @@ a new user of the same name. Every report of such a Deny comes from here.
 """
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.access.policy.binding import find_account, shown_policy
 from sos.s3.access.policy.references import IDENTITY_ARN, Reference, references
 from sos.s3.access.principals.principal import principal_of
 from sos.s3.access.principals.stored_principals import identity_arn
 from sos.s3.protection.description import describe
 from sos.s3.protection.named_policy import NamedPolicy
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.row_reader import RowReader
 
 
 class LapsedDeny(NamedTuple):

@@ -3,14 +3,17 @@
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.security.identity_reader import IdentityReader
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.mirroring.mirror_tables import INHERITED_DENIES, MIRRORS
 from sos.catalog.schema.model import BucketRecord, BucketSetting
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, DELETED_HOLDERS, holder_digest
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.access.actions import DELETE, GET, LIST, PUT
 from sos.s3.access.buckets.bucket_settings import Ownership, ownership_of
 from sos.s3.access.decisions import decide
@@ -19,6 +22,7 @@ from sos.s3.access.policy.references import references
 from sos.s3.access.principals.principal import principal_of
 from sos.s3.access.principals.stored_principals import as_user, narrowed_by_key
 from sos.s3.access.reports.holders import Holder, KeyHolder, SignOnHolder, holders_of
+from sos.s3.auth.caller import Caller
 from sos.s3.protection.description import describe, paths_in
 from sos.s3.protection.identity_rights import COMPARED_ACTIONS, RuleReader
 from sos.s3.protection.kms import (
@@ -40,12 +44,6 @@ from sos.service.mirror.messages import (
     SourceRights,
 )
 from sos.service.mirror.source import withholds_labels
-
-if TYPE_CHECKING:
-    from sos.base.names.kms_key import KmsKey
-    from sos.catalog.schema.buckets.protection import BucketProtection
-    from sos.catalog.store.reading.row_reader import RowReader
-    from sos.s3.auth.caller import Caller
 
 USERS_MAX: Final = 1000
 _HOLDERS_MAX: Final = 5000

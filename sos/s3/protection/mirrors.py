@@ -20,7 +20,7 @@ retention and legal hold, which are shown and enforced once the bucket has objec
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import names_identities, released_handover
@@ -36,6 +36,7 @@ from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import MirrorAccess, MirrorRecord, SourceState
 from sos.catalog.schema.model import BucketRecord, BucketSetting, Versioning
 from sos.catalog.schema.tables import LIFECYCLE_PAUSES
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.protection.carrying import carry
 from sos.s3.protection.comparison import compare
 from sos.s3.protection.description import describe, in_cluster
@@ -44,9 +45,6 @@ from sos.s3.protection.shared_denies import shared_denies, without_denies
 from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import Description, FailoverFacts, Overlap, SessionRights
 from sos.shared.differences import Consequence, ProtectionDifference
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.row_reader import RowReader
 
 _ACCESS_ASPECTS: Final = frozenset(SETTINGS[setting].name for setting in ACCESS_SETTINGS)
 # These settings of the source take effect only at a promotion.

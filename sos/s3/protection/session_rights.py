@@ -1,11 +1,12 @@
 """Reduces sign-in rights and role trust policies to rules that two sites can compare."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, ProviderRecord
 from sos.catalog.schema.security.identity_tables import holder_digest, issuer_digest
+from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.access.policy.context import context_of_claims
 from sos.s3.access.policy.model import (
     Effect,
@@ -32,9 +33,6 @@ from sos.service.mirror.messages import (
     SignOnRights,
     TrusteeRights,
 )
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.row_reader import RowReader
 
 ASSUME_ROLE: Final = "sts:assumerole"
 # The values of these condition keys depend on the token, and not only on the accepted audience.

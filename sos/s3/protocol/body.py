@@ -7,6 +7,7 @@ connection's queue.
 """
 
 import asyncio
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
@@ -20,17 +21,15 @@ from sos.s3.errors import (
     RequestTimeout,
     SlowDown,
 )
+from sos.s3.exchange import Exchange, RawBody
 from sos.s3.http.request_body import BodyTruncated, ClientTimeout, RequestBody
+from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.protocol.checksums import BodyDigests
 from sos.s3.protocol.chunked import AwsChunkedDecoder, ChunkSigning
 from sos.service.objects.requests import UploadDigests
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator
-
-    from sos.s3.exchange import Exchange, RawBody
     from sos.s3.http.upload_admission import UploadAdmission
-    from sos.s3.protocol.body_plan import BodyPlan
 
 _INLINE_HASH_BYTES_MAX: Final = 64 * KIB  # handing work to a thread costs as much as hashing this
 # Blocks end at a multiple of one of these sizes, so that no bytes wait for the next block before

@@ -16,11 +16,12 @@ key they return no checksums, which would confirm a guess of the content.
 
 import hashlib
 from base64 import b64decode, b64encode
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sos.catalog.schema.model import EncryptionMode, KmsLabel
+from sos.catalog.schema.model import Encryption, EncryptionMode, KmsLabel
 from sos.s3.errors import (
     AccessDenied,
     FeatureNotImplemented,
@@ -37,16 +38,13 @@ from sos.service.encryption.key_requests import (
     CustomerKeyError,
     CustomerKeyMissing,
     CustomerKeyWrong,
+    EncryptionRequest,
     ServerKey,
     check_customer_key,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from sos.base.names.kms_key import KmsKey
-    from sos.catalog.schema.model import Encryption
-    from sos.service.encryption.key_requests import EncryptionRequest
 
 AES256: Final = "AES256"
 AWS_KMS: Final = "aws:kms"

@@ -4,6 +4,7 @@ Routing, the rule for unknown parameters, permissions and the limits of access k
 derived from these declarations. See "An S3 operation" in docs/contributing/changing.md.
 """
 
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final
@@ -12,8 +13,6 @@ from sos.base.values import value
 from sos.s3.errors import NoSuchBucket, S3Error
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
     from sos.s3.auth.sigv4 import Payload
     from sos.s3.http.head import RequestHead
     from sos.s3.settings import S3Settings

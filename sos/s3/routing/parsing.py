@@ -8,7 +8,7 @@ unknown headers are ignored. For a configuration that SOS lacks, GET reports tha
 DELETE succeeds. PUT succeeds only if it states the default.
 """
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.snapshot_names import alias_of, is_alias
@@ -32,10 +32,6 @@ from sos.s3.routing.registry import COPIES
 from sos.s3.routing.target import Target
 from sos.s3.routing.unsupported_headers import refuse_headers
 from sos.s3.settings import S3Settings
-
-if TYPE_CHECKING:
-    from sos.s3.http.head import RequestHead
-
 
 # Clients send empty headers and query values for "not set".
 # Only the names listed here are removed. An empty condition, digest, expected owner, copy source

@@ -12,16 +12,13 @@ also add parameters that mean nothing to S3, such as ``?v=3`` or ``?utm_source=m
 """
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Container
+from typing import Final
 
+from sos.s3.http.head import RequestHead
 from sos.s3.routing.declaration import Resource
 from sos.s3.routing.operations import SnapshotOperation
 from sos.s3.routing.registry import DECLARATIONS
-
-if TYPE_CHECKING:
-    from collections.abc import Container
-
-    from sos.s3.http.head import RequestHead
 
 _SIGNATURE_V2: Final = frozenset(
     {"awsaccesskeyid", "expires", "signature", "content-md5", "content-type"}

@@ -2,28 +2,25 @@
 
 import re
 import zlib
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Corruption
+from sos.catalog.schema.model import ObjectRecord
+from sos.s3.dispatch import Handlers
 from sos.s3.errors import MethodNotAllowed, S3Error
 from sos.s3.exchange import Response
 from sos.s3.handlers.object_read import READ_ATTEMPTS_MAX, plan_read
+from sos.s3.http.head import RequestHead
 from sos.s3.protocol.conditional import UNCONDITIONAL, ReadConditions, parse_read_conditions
+from sos.s3.request_log import RequestRecord
 from sos.s3.routing.declaration import Resource
 from sos.s3.routing.target import Target
 from sos.s3.website.pages import Page, PageFinder, no_website
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from sos.catalog.schema.model import ObjectRecord
-    from sos.s3.dispatch import Handlers
-    from sos.s3.http.head import RequestHead
-    from sos.s3.request_log import RequestRecord
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.services import Services
+from sos.service.catalog_access.session import CatalogSession
+from sos.service.services import Services
 
 _RESTRICTIONS: Final = re.compile("private|no-store|no-transform", re.IGNORECASE)
 _ALLOW: Final = (("Allow", "GET, HEAD"),)

@@ -1,29 +1,26 @@
 """Chooses and authorizes the answer to a visitor in one view, and thus from one release."""
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from sos.base.errors import NotAllowed
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.history.reads import bucket_at
 from sos.catalog.rules.history.website_pin import document_key, pinned_snapshot, website_of
-from sos.catalog.schema.model import EncryptionMode
+from sos.catalog.schema.buckets.website import Website
+from sos.catalog.schema.model import BucketRecord, EncryptionMode
+from sos.catalog.store.reading.views import View
 from sos.s3.access.evaluation import Evaluator, SharedState
 from sos.s3.access.kms import is_closed_to
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied, NoSuchKey, NoSuchWebsiteConfiguration, S3Error
+from sos.s3.exchange import Response
+from sos.s3.http.head import RequestHead
 from sos.s3.protocol.conditional import UNCONDITIONAL
+from sos.s3.request_log import RequestRecord
 from sos.s3.routing.operations import GetObject
 from sos.s3.website.redirects import LookupFailure, add_slash, find_rule, follow_object, follow_rule
 from sos.service.objects.requests import FoundObject
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.buckets.website import Website
-    from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.store.reading.views import View
-    from sos.s3.exchange import Response
-    from sos.s3.http.head import RequestHead
-    from sos.s3.request_log import RequestRecord
-    from sos.service.services import Services
+from sos.service.services import Services
 
 
 class Release(NamedTuple):

@@ -1,29 +1,26 @@
 """Reduces a request on the website port to a bucket, a key and a browser's headers."""
 
 import re
+from collections.abc import Coroutine, Iterable, Sequence
 from dataclasses import replace
 from html import escape
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from sos.s3.app import S3App
 from sos.s3.errors import S3Error, ServiceUnavailable
 from sos.s3.exchange import Response
+from sos.s3.http.connection import Connection
 from sos.s3.http.head import RequestHead, parse_head, percent_decode, printable
+from sos.s3.http.parser import WireError, WireHead
 from sos.s3.http.proxies import TrustedProxies
+from sos.s3.http.request_body import ClientTimeout, RequestBody
 from sos.s3.protocol.conditional import READ_CONDITIONS
+from sos.s3.request_log import RequestRecord
 from sos.s3.routing.addressing import host_bucket
+from sos.s3.website.handlers import WebsiteHandlers
 from sos.s3.website.pages import no_website
 from sos.s3.website.redirects import REVALIDATE
-
-if TYPE_CHECKING:
-    from collections.abc import Coroutine, Iterable, Sequence
-
-    from sos.s3.app import S3App
-    from sos.s3.http.connection import Connection
-    from sos.s3.http.parser import WireError, WireHead
-    from sos.s3.http.request_body import ClientTimeout, RequestBody
-    from sos.s3.request_log import RequestRecord
-    from sos.s3.website.handlers import WebsiteHandlers
 
 _HOST: Final = re.compile(r"([a-z0-9][a-z0-9._-]{0,252})(?::[0-9]{0,5})?")
 _HEADERS: Final = READ_CONDITIONS | {

@@ -3,18 +3,16 @@
 import asyncio
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import LIST_KEYS_MAX
 from sos.catalog.rules.history.lost_objects import Losses
+from sos.catalog.rules.history.reads import Difference, DiffPage
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.snapshots.bucket_tasks import LostObject
 from sos.catalog.store.reading.views import View
-
-if TYPE_CHECKING:
-    from sos.catalog.rules.history.reads import Difference, DiffPage
-    from sos.catalog.schema.snapshots.bucket_tasks import LostObject
-    from sos.service.buckets.snapshots import BucketCall, SnapshotService
+from sos.service.buckets.snapshots import BucketCall, SnapshotService
 
 _HOLDER_SETS_MAX: Final = 1000  # With more, it is quicker to look at the objects.
 

@@ -1,28 +1,29 @@
 """Creates, deletes, configures and lists buckets, and lists their keys and versions."""
 
+from collections.abc import Callable, Iterator, Set
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from sos.base.errors import FeatureNotEnabled, QueueFull
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
+from sos.base.timing.clock import Clock
 from sos.catalog.schema.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
-from sos.catalog.schema.model import CANONICAL_ID, AccountId, BucketSetting, account_number
-from sos.catalog.schema.results import KeyPage, Rejection, VersionPage
+from sos.catalog.schema.model import (
+    CANONICAL_ID,
+    AccessKeyId,
+    AccountId,
+    BucketRecord,
+    BucketSetting,
+    Versioning,
+    account_number,
+)
+from sos.catalog.schema.results import KeyPage, Rejection, Result, VersionPage, VersionPosition
 from sos.catalog.store.listing.list_objects import scan_keys
 from sos.catalog.store.listing.list_versions import scan_versions
 from sos.catalog.store.reading.views import View
-from sos.service.catalog_access.session import conflict_attempts
+from sos.service.catalog_access.session import CatalogSession, conflict_attempts
 from sos.service.feed.waiting_events import keeping_events
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Set
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import AccessKeyId, BucketRecord, Versioning
-    from sos.catalog.schema.results import Result, VersionPosition
-    from sos.service.catalog_access.session import CatalogSession
 
 
 class BucketService:

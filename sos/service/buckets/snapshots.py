@@ -1,23 +1,25 @@
 """Creates, lists, compares and deletes bucket snapshots, and runs rollbacks and forks."""
 
 import asyncio
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.errors import FeatureNotEnabled, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_PROTECTION
 from sos.base.names.snapshot_names import alias_of
+from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.history.website_pin import served_snapshot
 from sos.catalog.rules.history.wrong_marks import is_state_unknown
 from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.rules.task_state import find_task, running_tasks
-from sos.catalog.schema.model import ANONYMOUS
-from sos.catalog.schema.results import Done, Rejection, TaskStarted
+from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, BucketRecord, BucketSetting
+from sos.catalog.schema.results import Done, Rejection, Result, TaskStarted
 from sos.catalog.schema.snapshots import bucket_tasks, history
 from sos.catalog.schema.snapshots.bucket_tasks import (
     AdvanceTask,
@@ -26,22 +28,15 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
     TaskKind,
     TaskOptions,
 )
+from sos.catalog.schema.snapshots.history import BucketSnapshot
 from sos.catalog.schema.tables import SCHEDULES, TRUSTED_TIME
 from sos.catalog.schema.trusted_time import TrustedTime
 from sos.catalog.store.listing.list_past import Cursor, PastPage, list_past
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access import invocations
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
-
-    from sos.base.timing.clock import Clock, IdSource
-    from sos.catalog.schema.model import AccessKeyId, BucketRecord, BucketSetting
-    from sos.catalog.schema.results import Result
-    from sos.catalog.schema.snapshots.history import BucketSnapshot
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.session import CatalogSession, SessionFactory
-    from sos.service.objects.bodies import BodyStore
-    from sos.service.objects.requests import Invocation
+from sos.service.catalog_access.session import CatalogSession, SessionFactory
+from sos.service.objects.bodies import BodyStore
+from sos.service.objects.requests import Invocation
 
 _Start = bucket_tasks.StartRollback | bucket_tasks.StartFork
 _FIRST_STEPS: Final = 3  # These finish a small task within its request. The leader does the rest.

@@ -5,11 +5,13 @@ services reach it only through a ``CatalogSession``.
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 from traceback import clear_frames
-from typing import TYPE_CHECKING, Final
+from types import TracebackType
+from typing import Final
 
 from sos.base.errors import Corruption, CorruptRow, FatalStop, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
@@ -17,22 +19,17 @@ from sos.base.features import LEVEL
 from sos.base.limits import READ_BARRIER_S_MAX
 from sos.base.timing.clock import Clock
 from sos.catalog.integrity.row_repair import inline_body_error
+from sos.catalog.schema.commands import Command
+from sos.catalog.schema.model import BlobId
+from sos.catalog.schema.results import Result
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reader import ViewBehind, ViewSource
 from sos.catalog.store.reading.views import View
+from sos.link import Barrier, NodeState
 from sos.link.client import CoreLink
 from sos.link.protocol import Watch
 from sos.service.catalog_access.dating_clock import DatingClock
 from sos.service.catalog_access.lookups import Lookups
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
-    from types import TracebackType
-
-    from sos.catalog.schema.commands import Command
-    from sos.catalog.schema.model import BlobId
-    from sos.catalog.schema.results import Result
-    from sos.link import Barrier, NodeState
 
 # The core has already applied the barrier's index, so a reopened environment shows it at once.
 _BEHIND_RETRY_S: Final = 0.002

@@ -10,8 +10,9 @@ import hashlib
 from typing import TYPE_CHECKING, NamedTuple
 
 from sos.base.packing import pack
-from sos.catalog.schema.commands import FINGERPRINT_BYTES, listed_fields
+from sos.catalog.schema.commands import FINGERPRINT_BYTES, DeleteEntry, listed_fields
 from sos.catalog.schema.fields import checksum_fields
+from sos.catalog.schema.model import AccessKeyId, WriteCondition
 from sos.catalog.schema.released.values import (
     condition_fields,
     headers_fields,
@@ -21,8 +22,6 @@ from sos.catalog.schema.released.values import (
 from sos.service.catalog_access.unless_etag import UnlessETag
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.commands import DeleteEntry
-    from sos.catalog.schema.model import AccessKeyId, WriteCondition
     from sos.service.objects.requests import (
         CompleteRequest,
         CopyRequest,

@@ -5,17 +5,20 @@ changes.
 """
 
 import hashlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
 from sos.catalog.rules.history.reads import snapshot_as_bucket
 from sos.catalog.schema.mirroring.mirrors import is_staging
-from sos.catalog.schema.model import ANONYMOUS, AccessKeyId
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.model import AccessKeyRecord, BucketRecord, ObjectRecord
-    from sos.catalog.store.reading.views import View
+from sos.catalog.schema.model import (
+    ANONYMOUS,
+    AccessKeyId,
+    AccessKeyRecord,
+    BucketRecord,
+    ObjectRecord,
+)
+from sos.catalog.store.reading.views import View
 
 _ROWS_MAX: Final = 4096
 # Starts the id of a caller that is more than an access key, such as a user or a session. The

@@ -8,6 +8,7 @@ The services hold no catalog client, so they cannot read or propose without a se
 """
 
 import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -29,6 +30,7 @@ from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import (
+    Command,
     CompleteUpload,
     CopyObject,
     CreateUpload,
@@ -39,19 +41,14 @@ from sos.catalog.schema.commands import (
     RaiseLevel,
     RetriedWrite,
 )
-from sos.catalog.schema.model import STANDARD_CLASS, Stored
-from sos.catalog.schema.results import Rejection, Transacted
+from sos.catalog.schema.model import STANDARD_CLASS, BucketRecord, ObjectRecord, Stored
+from sos.catalog.schema.results import Rejection, Result, Transacted
 from sos.catalog.schema.transaction import Transact
 from sos.catalog.store.reading.views import View
 from sos.service.catalog_access import retention_times
 from sos.service.catalog_access.unless_etag import CONDITION_REJECTIONS, UnlessETag
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-
-    from sos.catalog.schema.commands import Command
-    from sos.catalog.schema.model import BucketRecord, ObjectRecord
-    from sos.catalog.schema.results import Result
     from sos.service.catalog_access.client import CatalogClient
     from sos.service.catalog_access.invocations import Attempt
     from sos.service.catalog_access.lookups import Lookups

@@ -1,16 +1,14 @@
 """Raises the feature level of an upgraded cluster when a policy needs objects' last tags."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.features import LEVEL_PROTECTION
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.history.leased_snapshots import has_own_history
 from sos.catalog.rules.security.stored_policies import identity_policies
 from sos.catalog.schema.model import BucketSetting
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.session import CatalogSession
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.session import CatalogSession
 
 _TAG_CONDITION: Final = "s3:existingobjecttag/"
 

@@ -8,23 +8,19 @@ A call that changes a default waits for longer than that, so every later write s
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING
 
 from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.buckets.encryption_default import (
     has_cluster_default,
 )
 from sos.catalog.schema.security.encryption_default import DEFAULT_LEASE_S, DEFAULT_WAIT_S
 from sos.catalog.schema.tables import MASTER_KEYS
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.session import CatalogSession
 from sos.service.encryption.implied_keys import default_key
-from sos.service.encryption.key_requests import SSE_S3, ServerKey, kms_label_of
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.encryption.key_requests import EncryptionRequest
-    from sos.service.encryption.keys import DataKeys
+from sos.service.encryption.key_requests import SSE_S3, EncryptionRequest, ServerKey, kms_label_of
+from sos.service.encryption.keys import DataKeys
 
 
 class EncryptionDefaults:

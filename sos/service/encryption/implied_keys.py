@@ -3,11 +3,11 @@
 from typing import TYPE_CHECKING
 
 from sos.catalog.rules.buckets.encryption_default import bucket_encryption, requires_encryption
+from sos.catalog.schema.model import BucketRecord, Encryption
 from sos.catalog.schema.tables import MASTER_KEYS
 from sos.service.encryption.key_requests import SSE_S3, ServerKey
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import BucketRecord, Encryption
     from sos.catalog.store.reading.views import View
 
 

@@ -8,10 +8,11 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Final
 
 from sos.base.crypto.cipher import derive
-from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.crypto.key_wrapping import KeyWrapper, MasterKey, WrappedKey
 from sos.base.errors import FeatureNotEnabled
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.names.kms_key import MASTER_KEY_SETTING
+from sos.base.timing.clock import Clock, IdSource
 from sos.base.values import value
 from sos.catalog.schema.model import Encryption, EncryptionMode
 from sos.catalog.schema.security.encryption import SALT_BYTES
@@ -27,8 +28,6 @@ from sos.service.encryption.key_requests import (
 )
 
 if TYPE_CHECKING:
-    from sos.base.crypto.key_wrapping import KeyWrapper, MasterKey
-    from sos.base.timing.clock import Clock, IdSource
     from sos.service.catalog_access.client import CatalogClient
 
 _MD5_BYTES: Final = 16

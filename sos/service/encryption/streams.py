@@ -1,23 +1,19 @@
 """Encrypts uploads and decrypts reads while they stream. Large chunks go to a thread."""
 
 import asyncio
+from collections.abc import AsyncGenerator, Callable
+from concurrent.futures import Executor
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from sos.base.errors import Corruption
 from sos.base.limits import KIB
+from sos.base.timing.clock import IdSource
+from sos.blob.reader import BlobStream
 from sos.catalog.schema.security.encryption import SALT_BYTES, stored_size
-from sos.service.encryption.blocks import Decryptor, Encryptor, stored_range
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable
-    from concurrent.futures import Executor
-
-    from sos.base.timing.clock import IdSource
-    from sos.blob.reader import BlobStream
-    from sos.service.encryption.blocks import BodyCipher, Buffer
-    from sos.service.encryption.keys import DataKey
-    from sos.service.objects.requests import UploadBody, UploadDigests
+from sos.service.encryption.blocks import BodyCipher, Buffer, Decryptor, Encryptor, stored_range
+from sos.service.encryption.keys import DataKey
+from sos.service.objects.requests import UploadBody, UploadDigests
 
 _ON_LOOP_BYTES_MAX: Final = 256 * KIB  # A thread would cost more than the cipher.
 # The blob writer sends everything up to a multiple of this size at once, and may keep the rest.

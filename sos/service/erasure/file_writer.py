@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.concurrency import for_each, task_group
@@ -17,19 +17,17 @@ from sos.base.failpoints import hit
 from sos.base.free_space import Claim
 from sos.base.limits import BLOB_DURABLE_S_MAX, BLOCK_BYTES, RESYNC_PARALLEL_LARGE
 from sos.base.names.node_id import name_of
+from sos.blob.rate_limit import Throttle
+from sos.blob.replica_stream import Target
+from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.connection import deadline
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.store.batch import SmallBlob
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.format import Buffer
 from sos.catalog.schema.model import BlobId, Fragment, NodeId
-
-if TYPE_CHECKING:
-    from sos.blob.rate_limit import Throttle
-    from sos.blob.replica_stream import Target
-    from sos.blob.rpc.client import PeerClient
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.blob.store.batch import SmallBlob
-    from sos.blob.store.files import BlobFiles
-    from sos.blob.store.format import Buffer
-    from sos.service.erasure.encoding import Rows
-    from sos.service.replicas.peers import MemberAddresses
+from sos.service.erasure.encoding import Rows
+from sos.service.replicas.peers import MemberAddresses
 
 Progress = Callable[[int], None]  # Receives the size of each block that was written.
 

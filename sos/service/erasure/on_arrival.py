@@ -12,41 +12,38 @@ writes replicas.
 A store that receives a conversion falls back to its ``StreamingEncoder`` instead.
 """
 
+from collections.abc import Collection
 from contextlib import aclosing
 from enum import StrEnum, auto
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.failpoints import hit
 from sos.base.limits import MIB, PART_BYTES_MIN
+from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.blob.erasure.writer import FragmentWriter, SlowTargets, working_bytes
 from sos.blob.fanout import WrittenBlob
+from sos.blob.ids import BlobIds
+from sos.blob.quorum_writer import BlobWriter
 from sos.blob.retained_body import Chunks, RetainedBody, buffer_bytes
 from sos.blob.rpc.errors import PeerFull
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.upload_memory import UploadMemory
 from sos.catalog.rules.replicas.blob import scheme_on_arrival
 from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.schema.model import BlobId, Fragment, NodeId
 from sos.catalog.schema.replicas.erasure_tables import ENCODABLE, Encodable
 from sos.catalog.schema.security.encryption import stored_size
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.erasure.encoding import check_slices, encode
+from sos.service.erasure.streaming import StreamingEncoder
+from sos.service.objects.encoder import Replicate
+from sos.service.replicas.peers import MemberAddresses
 from sos.service.replicas.plan import Conditions, Planner
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from sos.base.reporting.metrics import Metrics
-    from sos.base.timing.clock import Clock
-    from sos.blob.ids import BlobIds
-    from sos.blob.quorum_writer import BlobWriter
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.blob.upload_memory import UploadMemory
-    from sos.catalog.schema.model import BlobId, Fragment, NodeId
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.erasure.streaming import StreamingEncoder
-    from sos.service.objects.encoder import Replicate
-    from sos.service.replicas.peers import MemberAddresses
-    from sos.shared.redundancy import Scheme
+from sos.shared.redundancy import Scheme
 
 # A client is slow if it sends less than this share of its body in one interval.
 _CLIENT_SHARE_MIN: Final = 0.1

@@ -9,26 +9,23 @@ this encoder: it can repeat a body, and its disks have no space for whole replic
 
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.free_space import Claim, Purpose
 from sos.blob.block_fetch import BlobRead, Blocks
 from sos.blob.fanout import WrittenBlob
+from sos.blob.reader import BlobReader
+from sos.blob.retained_body import Chunks
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.store.files import BlobFiles
+from sos.catalog.schema.model import BlobId, Fragment, NodeId
 from sos.service.erasure.encoding import Rows, check_slices, encode, whole_blocks
 from sos.service.erasure.file_writer import FileWriter, NewFile
 from sos.service.ingest.bodies import Splitter
-
-if TYPE_CHECKING:
-    from sos.blob.reader import BlobReader
-    from sos.blob.retained_body import Chunks
-    from sos.blob.rpc.client import PeerClient
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.blob.store.files import BlobFiles
-    from sos.catalog.schema.model import BlobId, Fragment, NodeId
-    from sos.service.replicas.peers import MemberAddresses
-    from sos.shared.redundancy import Scheme
+from sos.service.replicas.peers import MemberAddresses
+from sos.shared.redundancy import Scheme
 
 
 class _Body:

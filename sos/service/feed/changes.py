@@ -6,25 +6,19 @@ event also shows every earlier revocation.
 """
 
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.timing.ticks import TIMER_RESOLUTION_S
 from sos.base.values import value
 from sos.catalog.rules.feed.feed_state import feed_setting
-from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S, RenewFeedLease
+from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S, Event, RenewFeedLease
+from sos.catalog.schema.model import AccessKeyId, BucketRecord
 from sos.catalog.schema.results import Rejection
-from sos.catalog.store.listing.changes import NOW, read_changes
+from sos.catalog.store.listing.changes import NOW, ChangePage, read_changes
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.session import CatalogSession, SessionFactory
 from sos.service.feed.waiters import FeedWaiters
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sos.catalog.schema.feed.changes import Event
-    from sos.catalog.schema.model import AccessKeyId, BucketRecord
-    from sos.catalog.store.listing.changes import ChangePage
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.session import CatalogSession, SessionFactory
 
 
 @value()

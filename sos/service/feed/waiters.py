@@ -7,25 +7,22 @@ position here, and reads the events under its own authorization.
 
 import asyncio
 from collections import Counter, deque
+from collections.abc import Iterable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.errors import Unavailable
+from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.feed.cursors import CursorExpired
+from sos.catalog.schema.model import BucketRecord
 from sos.catalog.store.listing.changes import (
     SCAN_ROWS_MAX,
     NotRecording,
     newest_position,
     read_events,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from sos.catalog.schema.feed.changes import EventPosition
-    from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
 
 # Other requests run after this many waiters have been woken.
 _WOKEN_PER_ITERATION: Final = 16

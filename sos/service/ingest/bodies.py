@@ -3,24 +3,21 @@
 import asyncio
 import hashlib
 import re
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import Corruption
 from sos.catalog.schema.results import Rejection
+from sos.service.catalog_access.session import CatalogSession
 from sos.service.encryption.key_requests import CustomerKeyError
-from sos.service.ingest.messages import Status
+from sos.service.ingest.messages import NewVersion, Status
 from sos.service.ingest.outcomes import ChangeRefused
-from sos.service.objects.requests import ObjectRef
+from sos.service.objects.requests import ObjectRef, UploadBody, UploadDigests
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator
-
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.ingest.messages import NewVersion
     from sos.service.objects.reader import ObjectReader
-    from sos.service.objects.requests import UploadBody, UploadDigests
 
 _MD5_ETAG: Final = re.compile(r"[0-9a-fA-F]{32}")
 

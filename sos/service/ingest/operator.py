@@ -1,22 +1,18 @@
 """The session in which the operator writes to a bucket on behalf of its owner."""
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from sos.catalog.schema.commands import (
     AbortUpload,
+    Command,
     CreateUpload,
     PutBucketSetting,
     SetVersioning,
     UploadPart,
 )
-from sos.catalog.schema.results import Rejection
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.commands import Command
-    from sos.catalog.schema.results import Result
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.lookups import Lookups
+from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.lookups import Lookups
 
 
 class OperatorAuthorization:

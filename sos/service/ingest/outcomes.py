@@ -1,14 +1,11 @@
 """Translates the results of commands into the outcomes of the ingest routes. Pure."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import SosError, Unavailable
 from sos.base.names.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
-from sos.catalog.schema.results import Done, PartRefused, Rejection
+from sos.catalog.schema.results import Done, PartRefused, Rejection, Result
 from sos.service.ingest.messages import Outcome, Status
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.results import Result
 
 DONE: Final = Outcome(status=Status.DONE)
 UNCHANGED: Final = Outcome(status=Status.UNCHANGED)

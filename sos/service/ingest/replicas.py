@@ -15,28 +15,26 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.errors import OutcomeUnknown, StorageFull, Unavailable
+from sos.blob.fanout import WrittenBlob
 from sos.blob.store.format import BlockChecksums
 from sos.catalog.rules.replicas.new_files import due_scheme
 from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
 from sos.catalog.schema.results import Done
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.ingest.messages import Outcome, Status
 from sos.service.ingest.outcomes import UNCHANGED, ChangeRefused
+from sos.service.objects.encoder import Encoder
+from sos.service.replicas.missing_blobs import MissingBlobs
+from sos.service.replicas.peers import MemberAddresses
+from sos.service.replicas.placed_writer import PlacedWriter
 from sos.shared.redundancy import write_quorum
-
-if TYPE_CHECKING:
-    from sos.blob.fanout import WrittenBlob
-    from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.objects.encoder import Encoder
-    from sos.service.replicas.missing_blobs import MissingBlobs
-    from sos.service.replicas.peers import MemberAddresses
-    from sos.service.replicas.placed_writer import PlacedWriter
 
 _DELETED: Final = Outcome(status=Status.NOT_FOUND, reason="the blob has been deleted")
 _POLL_S: Final = 0.1

@@ -6,6 +6,7 @@ it can abort the upload, the next import of the key or ``abort_idle_uploads`` fi
 
 import asyncio
 import hashlib
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -13,14 +14,25 @@ from typing import TYPE_CHECKING, Final
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, LIST_KEYS_MAX, OBJECT_BYTES_MAX, PARTS_MAX
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.objects.multipart import whole_algorithm
 from sos.catalog.rules.trusted_time import age_start_ms
 from sos.catalog.schema.commands import AbortUpload, CreateUpload, ListedPart, PartsContent
 from sos.catalog.schema.fields import FULL_ALGORITHMS, NO_HEADERS
-from sos.catalog.schema.model import ChecksumAlgorithm, Stored
-from sos.catalog.schema.results import Done, UploadCreated
+from sos.catalog.schema.model import (
+    BucketRecord,
+    ChecksumAlgorithm,
+    Encryption,
+    Stored,
+    UploadId,
+    UploadRecord,
+)
+from sos.catalog.schema.results import Done, Result, UploadCreated
 from sos.catalog.schema.security.encryption import stored_size
 from sos.catalog.schema.security.signers import operator_id
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.catalog_access.session import CatalogSession
 from sos.service.ingest.bodies import (
     CiphertextBody,
     Splitter,
@@ -28,20 +40,11 @@ from sos.service.ingest.bodies import (
     check_etag,
     has_md5_etag,
 )
-from sos.service.ingest.messages import Part, Status
+from sos.service.ingest.messages import NewVersion, Part, Status
 from sos.service.ingest.outcomes import ChangeRefused, outcome_of
 from sos.service.objects.requests import ObjectRef, UploadDigests
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, Encryption, UploadId, UploadRecord
-    from sos.catalog.schema.results import Result
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.ingest.messages import NewVersion
     from sos.service.objects.bodies import BodyStore
     from sos.service.objects.multipart import UploadService
     from sos.service.objects.server_side_copy import Copier

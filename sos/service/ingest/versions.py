@@ -4,14 +4,15 @@ Each change is one command. The core puts commands that wait together into one l
 caller gets few entries by running many changes at once.
 """
 
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from functools import partial
 from itertools import chain, islice
-from typing import TYPE_CHECKING
 
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import LIST_KEYS_MAX
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.buckets.encryption_default import requires_encryption
 from sos.catalog.rules.objects.imports import import_refusal
 from sos.catalog.schema.commands import (
@@ -21,32 +22,41 @@ from sos.catalog.schema.commands import (
     ReviseImported,
     WholeContent,
 )
-from sos.catalog.schema.model import AccountId, ChecksumAlgorithm, EncryptionMode, Origin, Stored
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.model import (
+    AccountId,
+    BucketRecord,
+    ChecksumAlgorithm,
+    Encryption,
+    EncryptionMode,
+    ObjectRecord,
+    Origin,
+    Stored,
+)
+from sos.catalog.schema.results import Rejection, Result, VersionPosition
 from sos.catalog.schema.security.encryption import stored_size
 from sos.catalog.schema.security.signers import operator_id
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.session import CatalogSession
 from sos.service.encryption.key_requests import NoMasterKey, ServerKey
+from sos.service.encryption.keys import DataKey, DataKeys
+from sos.service.encryption.streams import BodyEncryption
 from sos.service.ingest.bodies import CiphertextBody, Splitter, VerifiedBody
-from sos.service.ingest.messages import CHANGES_MAX, WHOLE_BYTES_MAX, ListedVersion, Outcome, Status
+from sos.service.ingest.messages import (
+    CHANGES_MAX,
+    WHOLE_BYTES_MAX,
+    ImportedVersion,
+    ListedVersion,
+    NewVersion,
+    Outcome,
+    Revision,
+    Status,
+)
 from sos.service.ingest.outcomes import DONE, UNCHANGED, ChangeRefused, outcome_of
 from sos.service.ingest.uploads import ImportUploads, parts_of
-from sos.service.objects.requests import UploadDigests
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
-    from sos.catalog.schema.results import Result, VersionPosition
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.encryption.keys import DataKey, DataKeys
-    from sos.service.encryption.streams import BodyEncryption
-    from sos.service.ingest.messages import ImportedVersion, NewVersion, Revision
-    from sos.service.objects.bodies import BodyStore
-    from sos.service.objects.multipart import UploadService
-    from sos.service.objects.requests import UploadBody
-    from sos.service.objects.server_side_copy import Copier
+from sos.service.objects.bodies import BodyStore
+from sos.service.objects.multipart import UploadService
+from sos.service.objects.requests import UploadBody, UploadDigests
+from sos.service.objects.server_side_copy import Copier
 
 
 class IngestService:

@@ -33,6 +33,7 @@ derived from the caller's secret, and an SSE-C data key stays wrapped under the 
 """
 
 import asyncio
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -41,6 +42,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default
 from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
@@ -49,8 +51,12 @@ from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS
 from sos.catalog.schema.mirroring.mirror_leases import MirrorLease, SetMirrorLease
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
+from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.identity_tables import DELETED_HOLDERS
+from sos.catalog.store.reading.row_reader import RowReader
+from sos.catalog.store.reading.views import View
+from sos.service.encryption.keys import DataKeys
 from sos.service.ingest.records import settings_of
 from sos.service.mirror.inventory import stored_segments
 from sos.service.mirror.messages import KMS_LABELS, Buckets, Description, Page, Round, sealing_key
@@ -61,14 +67,7 @@ from sos.shared.mirrors import RENEWAL_S_MAX
 from sos.shared.origins import origin_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
-    from sos.catalog.store.reading.row_reader import RowReader
-    from sos.catalog.store.reading.views import View
     from sos.service.buckets.snapshots import BucketCall
-    from sos.service.encryption.keys import DataKeys
 
 _POLL_S: Final = 0.1
 _POLLS_PER_REVISION: Final = 10  # One poll in this many checks the protection, not the objects.

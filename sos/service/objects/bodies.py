@@ -6,9 +6,10 @@ After an unknown outcome it stays, and garbage collection decides. See
 docs/internals/blob-lifecycle.md.
 """
 
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.disk_health import DEADLINE_WAIT_S
 from sos.base.errors import (
@@ -21,31 +22,26 @@ from sos.base.errors import (
     Unavailable,
 )
 from sos.base.limits import INLINE_BYTES_MAX
+from sos.base.timing.clock import IdSource
+from sos.blob.fanout import WrittenBlob
 from sos.blob.ids import BlobIds
+from sos.blob.quorum_writer import BlobWriter
+from sos.blob.reader import BlobReader
 from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import BlobBody, BlobId, InlineBody
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.catalog.schema.results import Rejection, Result
+from sos.link.client import CoreLink
+from sos.service.catalog_access.invocations import Attempt
+from sos.service.catalog_access.session import CatalogSession
+from sos.service.objects.encoder import Buffer, Encoder, Replicate
+from sos.service.objects.requests import UploadBody, UploadDigests
 from sos.service.objects.server_side_copy import one_piece
 from sos.service.objects.upload_space import NewBlob, UploadSpace, does_not_fit
+from sos.service.replicas.peers import MemberAddresses
 from sos.service.replicas.placed_writer import PlacedWriter, as_bytes
 from sos.service.replicas.write_window import WriteWindow
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable
-
-    from sos.base.timing.clock import IdSource
-    from sos.blob.fanout import WrittenBlob
-    from sos.blob.quorum_writer import BlobWriter
-    from sos.blob.reader import BlobReader
-    from sos.catalog.schema.commands import Command
-    from sos.catalog.schema.replicas.placement import PlacementPolicy
-    from sos.catalog.schema.results import Result
-    from sos.link.client import CoreLink
-    from sos.service.catalog_access.invocations import Attempt
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.objects.encoder import Buffer, Encoder, Replicate
-    from sos.service.objects.requests import UploadBody, UploadDigests
-    from sos.service.replicas.peers import MemberAddresses
 
 # The rejections after which the blob is not dropped. After HOLDERS_TOO_FEW, the retry copies its
 # bytes. After BLOB_ALREADY_NAMED, an object may reference it.

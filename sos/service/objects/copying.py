@@ -16,11 +16,11 @@ encryption on either side writes a new body.
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.base.names.snapshot_names import split_window_alias
+from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.objects.conditions import without_future
 from sos.catalog.rules.objects.versions import put_quota_refusal
@@ -28,30 +28,29 @@ from sos.catalog.schema.commands import (
     CopyObject,
     NewBytes,
 )
-from sos.catalog.schema.model import EncryptionMode
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.model import BlobRecord, Checksum, Encryption, EncryptionMode, ObjectRecord
+from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access import invocations
+from sos.service.catalog_access.session import CatalogSession
 from sos.service.encryption.implied_keys import kept_key
-from sos.service.encryption.key_requests import CustomerKeyError, ServerKey, kms_label_of
-from sos.service.objects.reader import SOURCE_REJECTIONS, find_record, marker_rejection
-from sos.service.objects.requests import FoundObject, ObjectRef
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BlobRecord, Checksum, Encryption, ObjectRecord
-    from sos.catalog.schema.results import Result
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.encryption.key_requests import EncryptionRequest
-    from sos.service.encryption.keys import DataKeys
-    from sos.service.encryption.streams import BodyEncryption
-    from sos.service.objects.bodies import BodyStore
-    from sos.service.objects.reader import ObjectReader
-    from sos.service.objects.requests import (
-        CopyRequest,
-        UploadBody,
-    )
-    from sos.service.objects.server_side_copy import Copier
+from sos.service.encryption.key_requests import (
+    CustomerKeyError,
+    EncryptionRequest,
+    ServerKey,
+    kms_label_of,
+)
+from sos.service.encryption.keys import DataKeys
+from sos.service.encryption.streams import BodyEncryption
+from sos.service.objects.bodies import BodyStore
+from sos.service.objects.reader import (
+    SOURCE_REJECTIONS,
+    ObjectReader,
+    find_record,
+    marker_rejection,
+)
+from sos.service.objects.requests import CopyRequest, FoundObject, ObjectRef, UploadBody
+from sos.service.objects.server_side_copy import Copier
 
 
 class CopyService:

@@ -8,27 +8,23 @@ See docs/internals/blob-lifecycle.md, "Pins".
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Corruption, SosError
 from sos.base.limits import UNLINK_DELAY_S
+from sos.blob.reader import BlobReader
+from sos.blob.rpc.pin_keeper import PinKeeper
+from sos.catalog.schema.model import Manifest, UploadId
 from sos.catalog.store.environment import LmdbError
-from sos.service.objects.parts import part_at, part_segment
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from sos.blob.reader import BlobReader
-    from sos.blob.rpc.pin_keeper import PinKeeper
-    from sos.catalog.schema.model import Manifest, UploadId
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.objects.parts import Segment
-    from sos.service.replicas.peers import MemberAddresses
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.objects.parts import Segment, part_at, part_segment
+from sos.service.replicas.peers import MemberAddresses
 
 _VIEW_S: Final = 0.25  # An open view stops the reuse of catalog pages.
 _BARRIER_PAUSE_S: Final = 1.0

@@ -1,13 +1,15 @@
 """Creates, fills, completes, aborts and lists multipart uploads."""
 
 import asyncio
+from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.errors import Corruption
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
+from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.buckets.quota import part_quota_refusal
 from sos.catalog.rules.objects.conditions import source_allows, without_future
@@ -15,42 +17,34 @@ from sos.catalog.rules.objects.multipart import whole_algorithm
 from sos.catalog.rules.objects.versions import lifecycle
 from sos.catalog.schema.buckets.lifecycle import first_abort
 from sos.catalog.schema.commands import AbortUpload, CompleteUpload, CreateUpload, UploadPart
-from sos.catalog.schema.model import Stored
-from sos.catalog.schema.results import PartFault, PartRefused, Rejection
+from sos.catalog.schema.model import (
+    AccessKeyId,
+    BlobRecord,
+    BucketRecord,
+    Expiry,
+    PartRecord,
+    Stored,
+    UploadId,
+    UploadRecord,
+)
+from sos.catalog.schema.results import PartFault, PartRefused, Rejection, Result, UploadPage
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access import invocations
-from sos.service.encryption.key_requests import check_customer_key
-from sos.service.objects.reader import SOURCE_REJECTIONS, marker_rejection
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from sos.base.timing.clock import Clock, IdSource
-    from sos.catalog.schema.model import (
-        AccessKeyId,
-        BlobRecord,
-        BucketRecord,
-        Expiry,
-        PartRecord,
-        UploadId,
-        UploadRecord,
-    )
-    from sos.catalog.schema.results import Result, UploadPage
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.encryption.key_requests import CustomerKey
-    from sos.service.encryption.keys import DataKeys
-    from sos.service.encryption.streams import BodyEncryption
-    from sos.service.objects.bodies import BodyStore
-    from sos.service.objects.reader import ObjectReader
-    from sos.service.objects.requests import (
-        CompleteRequest,
-        CreateUploadRequest,
-        FoundObject,
-        ObjectRef,
-        PartCopyRequest,
-        UploadBody,
-    )
-    from sos.service.objects.server_side_copy import Copier
+from sos.service.catalog_access.session import CatalogSession
+from sos.service.encryption.key_requests import CustomerKey, check_customer_key
+from sos.service.encryption.keys import DataKeys
+from sos.service.encryption.streams import BodyEncryption
+from sos.service.objects.bodies import BodyStore
+from sos.service.objects.reader import SOURCE_REJECTIONS, ObjectReader, marker_rejection
+from sos.service.objects.requests import (
+    CompleteRequest,
+    CreateUploadRequest,
+    FoundObject,
+    ObjectRef,
+    PartCopyRequest,
+    UploadBody,
+)
+from sos.service.objects.server_side_copy import Copier
 
 _PARTS_PER_BATCH: Final = 256  # Parts looked up between two yields to the event loop.
 

@@ -1,25 +1,24 @@
 """Reads multipart objects: maps a byte range to parts, and streams those parts in order."""
 
 from bisect import bisect_left, bisect_right
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from itertools import accumulate
 from typing import TYPE_CHECKING, NamedTuple, Protocol, Self
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption
+from sos.catalog.schema.model import (
+    BlobRecord,
+    Checksum,
+    Manifest,
+    ObjectRecord,
+    PartRecord,
+    UploadId,
+)
+from sos.catalog.store.reading.views import View
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-
     from sos.blob.rpc.pin_keeper import PinKeeper
-    from sos.catalog.schema.model import (
-        BlobRecord,
-        Checksum,
-        Manifest,
-        ObjectRecord,
-        PartRecord,
-        UploadId,
-    )
-    from sos.catalog.store.reading.views import View
 
 
 class Segment(NamedTuple):

@@ -3,6 +3,7 @@
 CopyObject and UploadPartCopy also read their source through this module.
 """
 
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -10,13 +11,27 @@ from sos.base.errors import Corruption
 from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.rules.trusted_time import enforced_lock
 from sos.catalog.schema.buckets.lifecycle import first_expiry
-from sos.catalog.schema.model import NULL_VERSION, Versioning
+from sos.catalog.schema.model import (
+    NULL_VERSION,
+    BlobId,
+    BlobRecord,
+    BucketRecord,
+    ObjectRecord,
+    PartRecord,
+    UploadId,
+    Versioning,
+)
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.encryption import body_size, plain_size
-from sos.service.encryption.blocks import stored_range
+from sos.catalog.store.reading.views import View
+from sos.service.encryption.blocks import BodyCipher, stored_range
+from sos.service.encryption.key_requests import CustomerKey
+from sos.service.encryption.keys import DataKey, DataKeys
 from sos.service.objects.parts import (
     PartsStream,
     PinnedSegments,
+    Segment,
+    Segments,
     SourceStream,
     count_parts,
     find_segments,
@@ -26,25 +41,10 @@ from sos.service.objects.requests import FoundObject, ObjectRef
 from sos.service.objects.server_side_copy import one_piece
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-
     from sos.blob.reader import BlobReader, BlobStream
-    from sos.catalog.schema.model import (
-        BlobId,
-        BlobRecord,
-        BucketRecord,
-        ObjectRecord,
-        PartRecord,
-        UploadId,
-    )
-    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.session import CatalogSession
-    from sos.service.encryption.blocks import BodyCipher
-    from sos.service.encryption.key_requests import CustomerKey
-    from sos.service.encryption.keys import DataKey, DataKeys
     from sos.service.encryption.streams import BodyEncryption, DecryptedStream
     from sos.service.objects.long_reads import LongReads
-    from sos.service.objects.parts import Segment, Segments
     from sos.service.replicas.peers import MemberAddresses
 
 _NEVER_VERSIONED: Final = Versioning.NEVER  # Looking up an enum member is slow.

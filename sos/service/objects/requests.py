@@ -1,35 +1,32 @@
 """The arguments and results of the object and multipart services."""
 
+from collections.abc import AsyncGenerator, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from sos.base.values import value
+from sos.catalog.schema.commands import ListedPart
 from sos.catalog.schema.model import (
     ALWAYS,
     SOURCE_ALWAYS,
     STANDARD_CLASS,
+    AccessKeyId,
+    Checksum,
+    ChecksumAlgorithm,
     CopySourceCondition,
+    Expiry,
+    LockMode,
+    ObjectLock,
+    ObjectRecord,
+    StoredHeaders,
+    UploadId,
+    VersionNumber,
     WriteCondition,
 )
+from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Sequence
-
     from sos.blob.location import Stripe
     from sos.blob.rpc.handshake import PeerAddress
-    from sos.catalog.schema.commands import ListedPart
-    from sos.catalog.schema.model import (
-        AccessKeyId,
-        Checksum,
-        ChecksumAlgorithm,
-        Expiry,
-        LockMode,
-        ObjectLock,
-        ObjectRecord,
-        StoredHeaders,
-        UploadId,
-        VersionNumber,
-    )
-    from sos.service.encryption.key_requests import CustomerKey, EncryptionRequest
     from sos.service.encryption.keys import DataKey
     from sos.service.objects.parts import PartSpan
 

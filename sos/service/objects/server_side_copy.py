@@ -2,20 +2,16 @@
 
 import asyncio
 import hashlib
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from concurrent.futures import Executor
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.checksum import Hasher
 from sos.base.errors import QueueFull
 from sos.base.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB, INLINE_BYTES_MAX, KIB
-from sos.catalog.schema.model import Checksum
+from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
 from sos.service.objects.requests import UploadDigests
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Callable
-    from concurrent.futures import Executor
-
-    from sos.catalog.schema.model import ChecksumAlgorithm
 
 # The memory that a copy uses outside the upload budget: the current block, the next block, and a
 # copy of each.

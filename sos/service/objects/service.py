@@ -4,16 +4,19 @@ A write first makes its bytes durable on a write quorum, and then proposes one c
 of applying that command is the answer.
 """
 
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import NotAllowed
 from sos.base.failpoints import hit
 from sos.base.limits import INLINE_BYTES_MAX
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.objects.conditions import write_refusal
 from sos.catalog.rules.objects.versions import put_quota_refusal
 from sos.catalog.rules.task_state import key_refusal
 from sos.catalog.schema.commands import (
+    DeleteEntry,
     DeleteObject,
     DeleteObjects,
     PutObject,
@@ -21,32 +24,18 @@ from sos.catalog.schema.commands import (
     PutObjectLock,
     PutObjectTags,
 )
-from sos.catalog.schema.model import ALWAYS, WriteCondition
-from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.model import ALWAYS, AccessKeyId, ObjectRecord, WriteCondition
+from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.store.reading.views import View
 from sos.service.catalog_access import invocations
+from sos.service.catalog_access.lookups import Lookups
+from sos.service.catalog_access.session import CatalogSession
 from sos.service.catalog_access.tag_history import TagHistory
 from sos.service.catalog_access.unless_etag import UnlessETag
-from sos.service.objects.requests import ObjectRef
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.commands import DeleteEntry
-    from sos.catalog.schema.model import AccessKeyId, ObjectRecord
-    from sos.catalog.schema.results import Result
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.lookups import Lookups
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.encryption.keys import DataKeys
-    from sos.service.encryption.streams import BodyEncryption
-    from sos.service.objects.bodies import BodyStore
-    from sos.service.objects.requests import (
-        Invocation,
-        LockRequest,
-        PutRequest,
-        UploadBody,
-    )
+from sos.service.encryption.keys import DataKeys
+from sos.service.encryption.streams import BodyEncryption
+from sos.service.objects.bodies import BodyStore
+from sos.service.objects.requests import Invocation, LockRequest, ObjectRef, PutRequest, UploadBody
 
 _CACHE_ENTRIES_MAX: Final = 4096
 

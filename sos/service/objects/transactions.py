@@ -1,42 +1,40 @@
 """Commits transactions. A rename is a transaction with one move."""
 
 import hashlib
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import AsyncGenerator
+from typing import Final, NamedTuple
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import BlobLost, FeatureNotEnabled, NotAllowed, Unavailable
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import COMMAND_BYTES_MAX, KIB
 from sos.base.packing import pack
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.objects.undo import EarlierState, find_earlier
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
-from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
+from sos.catalog.schema.model import AccessKeyId, BlobRecord, Checksum, ChecksumAlgorithm
 from sos.catalog.schema.released.values import headers_fields, source_condition_fields
-from sos.catalog.schema.results import Rejection, Transacted, TransactionRefused
-from sos.catalog.schema.transaction import CopyKey, DeleteKey, PutKey, Transact, UndoKey
+from sos.catalog.schema.results import Rejection, Result, Transacted, TransactionRefused
+from sos.catalog.schema.transaction import (
+    CopyKey,
+    DeleteKey,
+    KeyOperation,
+    PutKey,
+    Transact,
+    UndoKey,
+)
 from sos.catalog.store.reading.views import View
+from sos.link.client import CoreLink
 from sos.service.catalog_access.invocations import Attempt
-from sos.service.objects.bodies import StagedBlob
-from sos.service.objects.requests import UploadDigests
-from sos.service.objects.transaction_requests import PutData
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator
-
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import AccessKeyId, BlobRecord
-    from sos.catalog.schema.results import Result
-    from sos.catalog.schema.transaction import KeyOperation
-    from sos.link.client import CoreLink
-    from sos.service.catalog_access.session import CatalogSession
-    from sos.service.encryption.key_requests import EncryptionRequest
-    from sos.service.encryption.keys import DataKeys
-    from sos.service.encryption.streams import BodyEncryption
-    from sos.service.objects.bodies import BodyStore
-    from sos.service.objects.reader import ObjectReader
-    from sos.service.objects.requests import UploadBody
-    from sos.service.objects.transaction_requests import Step, TransactionRequest
+from sos.service.catalog_access.session import CatalogSession
+from sos.service.encryption.key_requests import EncryptionRequest
+from sos.service.encryption.keys import DataKeys
+from sos.service.encryption.streams import BodyEncryption
+from sos.service.objects.bodies import BodyStore, StagedBlob
+from sos.service.objects.reader import ObjectReader
+from sos.service.objects.requests import UploadBody, UploadDigests
+from sos.service.objects.transaction_requests import PutData, Step, TransactionRequest
 
 _DIGEST_BYTES: Final = 16
 _WRAPPER_BYTES: Final = KIB  # The space for the fencing token and ``Idempotent``.

@@ -5,18 +5,16 @@ is reported only while the nearly full members are enough to explain it.
 """
 
 import asyncio
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.errors import BodyDoesNotFit
 from sos.base.limits import OBJECT_BYTES_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.text.units import format_bytes
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.model import BlobId
-    from sos.service.objects.encoder import Encoder
-    from sos.service.replicas.peers import MemberAddresses
-    from sos.shared.redundancy import Scheme
+from sos.catalog.schema.model import BlobId
+from sos.service.objects.encoder import Encoder
+from sos.service.replicas.peers import MemberAddresses
+from sos.shared.redundancy import Scheme
 
 _REPORT_DELAY_S: Final = 5.0  # A disk can refuse a body before its member has reported its space.
 _MARGIN: Final = 1.03  # A file is larger than its body.

@@ -9,19 +9,26 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sos.base.errors import Corruption, ReplicasUnreachable
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.store.files import BlobFiles
 from sos.blob.store.inventory import InventoryCursor, SortedIds
-from sos.catalog.schema.model import BlobId, BlobRecord, NodeId, UploadId, VersionNumber
+from sos.catalog.schema.model import (
+    BlobId,
+    BlobRecord,
+    BucketRecord,
+    NodeId,
+    UploadId,
+    UploadRecord,
+    VersionNumber,
+)
 from sos.catalog.store.reading.scans import image_names, images_of
 from sos.catalog.store.reading.views import View
+from sos.service.replicas.peers import MemberAddresses
 
 if TYPE_CHECKING:
     from sos.blob.reader import BlobReader
-    from sos.blob.rpc.client import PeerClient
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.blob.store.files import BlobFiles
-    from sos.catalog.schema.model import BucketRecord, UploadRecord
     from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
 
 _PAGE_ROWS: Final = 500  # Rows decoded between two yields to the event loop.
 

@@ -1,5 +1,6 @@
 """The addresses of the members' blob ports, as the local core reports them."""
 
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from sos.base.free_space import ROOM_BITS
@@ -9,16 +10,14 @@ from sos.blob.location import Fragment, Location, Stripe
 from sos.blob.rpc.handshake import PeerAddress
 from sos.catalog.placement import Placement
 from sos.catalog.redundancy import Redundancy
+from sos.catalog.schema.model import BlobRecord, NodeId
+from sos.catalog.schema.replicas.placement import PlacementPolicy
+from sos.link import NodeState
+from sos.link.client import CoreLink
+from sos.link.protocol import MemberState
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
     from sos.blob.fanout import WrittenBlob
-    from sos.catalog.schema.model import BlobRecord, NodeId
-    from sos.catalog.schema.replicas.placement import PlacementPolicy
-    from sos.link import NodeState
-    from sos.link.client import CoreLink
-    from sos.link.protocol import MemberState
 
 _GOLDEN_RATIO: Final = 0.6180339887
 

@@ -4,22 +4,19 @@ Members that are known to be down or full are passed over before the first byte.
 cannot be read twice, so a member that fails later is substituted by copying a finished replica.
 """
 
+from collections.abc import AsyncIterator, Collection, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Corruption, NoMajority, StorageFull, Unavailable
 from sos.base.limits import MIB
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Collection, Sequence
-
-    from sos.blob.fanout import WrittenBlob
-    from sos.blob.quorum_writer import BlobWriter
-    from sos.blob.reader import BlobReader, BlobStream
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.catalog.placement import Placement
-    from sos.catalog.schema.model import BlobId, NodeId
-    from sos.service.replicas.peers import MemberAddresses
+from sos.blob.fanout import WrittenBlob
+from sos.blob.quorum_writer import BlobWriter
+from sos.blob.reader import BlobReader, BlobStream
+from sos.blob.rpc.handshake import PeerAddress
+from sos.catalog.placement import Placement
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.service.replicas.peers import MemberAddresses
 
 # The client waits while a replica is copied. A larger blob that has its quorum is left to repair.
 COPY_BYTES_MAX: Final = 64 * MIB

@@ -1,27 +1,24 @@
 """Fetches the intact row of a corrupt inline body from another member, over the blob port."""
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Corruption, CorruptRow, NodeUnavailable, Unavailable
 from sos.base.limits import KIB
 from sos.base.packing import pack, unpack
 from sos.base.reporting.telemetry import log
+from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import Damaged, NotHere
+from sos.blob.rpc.exchange import PeerExchange
 from sos.blob.rpc.messages import Status
-from sos.blob.rpc.server import one_piece
+from sos.blob.rpc.server import PeerServer, one_piece
 from sos.catalog.integrity.row_repair import is_original
 from sos.catalog.schema.fields import items
 from sos.catalog.schema.keys import INLINE
-
-if TYPE_CHECKING:
-    from sos.blob.rpc.client import PeerClient
-    from sos.blob.rpc.exchange import PeerExchange
-    from sos.blob.rpc.server import PeerServer
-    from sos.catalog.schema.model import NodeId
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.replicas.peers import MemberAddresses
 
 _ROUTE: Final = "/object/row"
 _REQUEST_BYTES_MAX: Final = 16 * KIB

@@ -8,7 +8,7 @@ the bucket does not exist or the disk is full. Any other failure is the ``Outcom
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import SosError
 from sos.base.limits import BLOCK_BYTES
@@ -31,11 +31,7 @@ from sos.service.ingest.messages import (
     decode,
     encode,
 )
-from sos.tools.transfer.bulk_client import BulkRefused
-
-if TYPE_CHECKING:
-    from sos.tools.transfer.bulk_client import BulkClient, ClientCall
-
+from sos.tools.transfer.bulk_client import BulkClient, BulkRefused, ClientCall
 
 # The bytes of a version, or a function that opens them. The function is called again for a retry.
 # If the generator raises SosError or OSError, even after its last byte, the version is not stored

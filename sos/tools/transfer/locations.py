@@ -12,6 +12,10 @@ from sos.host.imports import preload
 from sos.host.storage.volumes import missing_mount
 from sos.tools.transfer.destination import Destination
 from sos.tools.transfer.directory_destination import DirectoryDestination
+lazy from sos.tools.transfer.pooled_transport import PooledTransport
+lazy from sos.tools.transfer.s3_client import S3Client
+lazy from sos.tools.transfer.s3_destination import S3Destination
+lazy from sos.tools.transfer.s3_settings import settings_from_environment
 
 _PREFIX_BYTES_MAX: Final = 800  # Leaves room for a file's name in a key of 1024 bytes.
 # Other stores allow more names than SOS does.
@@ -59,11 +63,6 @@ async def open_destination(
         )
     # These modules take 10 MiB, which a backup to a directory may lack in its node's container.
     preload(["sos.tools.transfer.pooled_transport", "sos.tools.transfer.s3_client"])
-    from sos.tools.transfer.pooled_transport import PooledTransport
-    from sos.tools.transfer.s3_client import S3Client
-    from sos.tools.transfer.s3_destination import S3Destination
-    from sos.tools.transfer.s3_settings import settings_from_environment
-
     settings = settings_from_environment(
         endpoint, environ, transport=PooledTransport, profile_flag=profile
     )

@@ -8,6 +8,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import field
 from typing import Any, NamedTuple
+lazy import configparser  # Most commands read no profile.
+
+lazy from botocore.configloader import build_profile_map
 
 from sos.base.errors import StartRefused
 from sos.base.text.text_input import decode_text, trim
@@ -147,8 +150,6 @@ def read_files(environ: Mapping[str, str]) -> AwsFiles:
     sections, credentials = (_read_sections(path, environ) for path in _paths(environ))
     config: dict[str, Any] = {"profiles": {}, "services": {}}
     if sections:
-        from botocore.configloader import build_profile_map
-
         config = build_profile_map(sections)
     profiles = dict(config["profiles"])
     for name, section in credentials.items():
@@ -178,8 +179,6 @@ def _read_sections(path: str, environ: Mapping[str, str]) -> dict[str, dict[str,
         content = read_file(path)
     except ValueError as error:
         raise _Absent(f"cannot read {path}: {error}") from error
-    import configparser  # Most commands read no profile.
-
     parser = configparser.RawConfigParser(strict=False)
     # The parser's own messages quote the line, which may hold a secret.
     try:

@@ -3,14 +3,13 @@
 import html
 import re
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from lxml import etree  # Most commands get only JSON.
 
 from sos.base.errors import SosError
 from sos.base.reporting.log_text import printable
 from sos.base.values import value
-
-if TYPE_CHECKING:
-    from lxml import etree
 
 type XmlElement = etree._Element  # noqa: SLF001 - the stubs have no public name
 
@@ -118,8 +117,6 @@ class Reply:
 
         Raises: S3ClientError.
         """
-        from lxml import etree  # Most commands get only JSON.
-
         parser = etree.XMLParser(
             resolve_entities=False, no_network=True, remove_comments=True, remove_pis=True
         )

@@ -29,6 +29,7 @@ from sos.tools.transfer.s3_profiles import (
 )
 from sos.tools.transfer.s3_proxy import Proxy, choose_proxy
 from sos.tools.transfer.transport import Transport
+lazy from sos.tools.transfer.s3_profile_keys import ProfileKeys  # It loads botocore.
 
 _HOST_LABEL: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _IP_ADDRESS: Final = re.compile(r"[\d.]+|.*:.*")
@@ -124,6 +125,4 @@ def key_source(
     """Choose the keys for ``store``, an S3 endpoint or a name. Raises: StartRefused."""
     if has_key_variables(environ) and not profile.is_explicit:
         return VariableKeys(environ)
-    from sos.tools.transfer.s3_profile_keys import ProfileKeys  # It loads botocore.
-
     return ProfileKeys(environ, profile, store, transport)

@@ -12,6 +12,8 @@ from botocore.awsrequest import AWSResponse
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, EndpointConnectionError
 from yarl import URL
+lazy from botocore.configprovider import BOTOCORE_DEFAUT_SESSION_VARIABLES
+lazy from botocore.session import Session
 
 from sos.base.errors import StartRefused
 from sos.base.reporting.log_text import printable
@@ -68,9 +70,6 @@ class Sts:
 
     def _call(self, action: str, options: Mapping[str, str], **parameters: object) -> object:
         # Most profiles have no role.
-        from botocore.configprovider import BOTOCORE_DEFAUT_SESSION_VARIABLES
-        from botocore.session import Session
-
         # This session reads no variable and no file. With `defaults_mode = auto`, for example, it
         # would ask the instance metadata service for the region.
         variables = {

@@ -15,33 +15,30 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, assert_never
+from typing import Final, NamedTuple, assert_never
 
 from sos.base.checksum import crc64nvme
 from sos.base.concurrency import task_group
 from sos.base.errors import BlobLost, Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.failpoints import hit
 from sos.base.free_space import Claim, Purpose
+from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import log
 from sos.blob.block_fetch import BlobRead, Blocks
+from sos.blob.ids import BlobIds
+from sos.blob.reader import BlobReader
 from sos.blob.store.batch import SmallBlob
 from sos.catalog.rules.replicas.drops import fenced
-from sos.catalog.schema.model import Fragment
+from sos.catalog.schema.model import BlobId, BlobRecord, Fragment, NodeId
 from sos.catalog.schema.replicas.erasure import DecodeBlob, EncodeBlob, ReplaceFragments, Swap
 from sos.catalog.schema.results import Done
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.erasure.encoding import Rows, check_slices, encode, whole_blocks
 from sos.service.erasure.file_writer import FileWriter, NewFile, Progress
+from sos.service.replicas.peers import MemberAddresses
 from sos.service.replicas.plan import Change, Encode, Replace, Replicate, freed_by
 from sos.workers.erasure.batches import Recoding
-
-if TYPE_CHECKING:
-    from sos.base.reporting.metrics import Metrics
-    from sos.blob.ids import BlobIds
-    from sos.blob.reader import BlobReader
-    from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
 
 # Batches in flight. One is computed while others wait for syncs or for the log.
 _PARALLEL: Final = 3

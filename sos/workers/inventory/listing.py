@@ -5,16 +5,14 @@ Ids are spread over the directories by their last byte, so each window reads all
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from sos.base.errors import Unavailable
+from sos.blob.rate_limit import DiskStep
+from sos.blob.store.files import BlobFiles
 from sos.blob.store.inventory import SortedIds, merged_ids
 from sos.blob.store.layout import FAN_OUT
 from sos.catalog.schema.model import BlobId
-
-if TYPE_CHECKING:
-    from sos.blob.rate_limit import DiskStep
-    from sos.blob.store.files import BlobFiles
 
 _WINDOW_IDS: Final = 2 * 1024 * 1024  # The ids of a full window take 32 MiB.
 _SAMPLE_IDS: Final = 4096

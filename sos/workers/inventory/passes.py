@@ -5,29 +5,26 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final, NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.limits import INVENTORY_PERIOD_S_MAX, LARGE_STORE_BLOBS, SCRUB_START_S
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.base.timing.ticks import until_tick_s
 from sos.blob.ids import id_prefix
+from sos.blob.rate_limit import DiskBudget
+from sos.blob.store.files import BlobFiles
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
+from sos.workers.gc import GarbageCollector
 from sos.workers.inventory.listing import LocalListing
 from sos.workers.inventory.position import Position, load_position, save_position
 from sos.workers.inventory.sizes import SizeCheck
 from sos.workers.inventory.walk import Incomplete, InventoryWalk, Unreported, Verify
 from sos.workers.repair.messages import Counts
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from sos.base.timing.clock import Clock
-    from sos.blob.rate_limit import DiskBudget
-    from sos.blob.store.files import BlobFiles
-    from sos.catalog.schema.model import NodeId
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.workers.gc import GarbageCollector
 
 _SMALL_STORE_BLOBS: Final = 10_000  # A smaller store has no minimum time between passes.
 _SAVE_S: Final = 30.0  # How often a routine pass saves its position.

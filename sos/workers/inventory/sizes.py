@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.errors import DiskFull, Unavailable
 from sos.base.reporting.telemetry import log
+from sos.blob.rate_limit import DiskStep
+from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import file_bytes
+from sos.blob.store.inventory import SortedIds
 from sos.blob.store.layout import FAN_OUT
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.link.jobs import Job
 
 if TYPE_CHECKING:
-    from sos.blob.rate_limit import DiskStep
-    from sos.blob.store.files import BlobFiles
-    from sos.blob.store.inventory import SortedIds
     from sos.service.catalog_access.client import CatalogClient
 
 _NEWEST_FILES: Final = 1024

@@ -12,22 +12,20 @@ from contextlib import aclosing, asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Unavailable
 from sos.base.limits import RESYNC_BATCH_BLOBS
+from sos.blob.rate_limit import DiskStep
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.reading.holdings import read_holdings
 from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
+from sos.workers.inventory.listing import Listing, Window
+from sos.workers.inventory.sizes import SizeCheck
+from sos.workers.repair.messages import Counts
 from sos.workers.resync.protocol import Outcomes
-
-if TYPE_CHECKING:
-    from sos.blob.rate_limit import DiskStep
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.workers.inventory.listing import Listing, Window
-    from sos.workers.inventory.sizes import SizeCheck
-    from sos.workers.repair.messages import Counts
 
 _ROWS: Final = 1024  # A page blocks the gateway for a few milliseconds.
 _PAUSE_S: Final = 0.002  # Client requests run between the pages.

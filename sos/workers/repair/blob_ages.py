@@ -6,15 +6,13 @@ early or late.
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.replicas.erasure import AgeMark, AgeMarks, RecordAgeMarks
 from sos.catalog.schema.replicas.erasure_tables import AGE_MARKS
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.service.catalog_access.client import CatalogClient
+from sos.service.catalog_access.client import CatalogClient
 
 _STEPS: Final = 16  # A blob is encoded up to a sixteenth of the age late.
 _MARKS_MAX: Final = 2 * _STEPS  # This limit is reached only if the age or the clock changes.

@@ -10,7 +10,7 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import asdict, replace
 
@@ -19,23 +19,21 @@ from sos.base.limits import GIB, RESYNC_BATCH_BLOBS, UNLINK_DELAY_S
 from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import Clock
 from sos.base.timing.progress_deadline import progress_timeout
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.blob_ages import settled_index
 from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
+from sos.workers.repair.orders import Orders
 from sos.workers.repair.ranges import PAGE_PAUSE_S, records_of
 from sos.workers.repair.rebalance import yield_to
 from sos.workers.replicas import unindexed
 from sos.workers.resync.pull import ROWS
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.replicas.holder_sets import HolderSet
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.workers.repair.orders import Orders
 
 _ROUND_S: Final = 0.5
 _RETRY_S_MAX: Final = 30.0

@@ -11,7 +11,7 @@ from contextlib import aclosing
 from copy import copy
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import DecodeError, Struct, msgpack
 
@@ -19,31 +19,28 @@ from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import IdSource
+from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import Damaged, NotHere, PeerRefused
+from sos.blob.rpc.exchange import PeerExchange
+from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.messages import Status
-from sos.blob.rpc.server import INVENTORY_LIMIT_MAX, receive_ids
+from sos.blob.rpc.server import INVENTORY_LIMIT_MAX, PeerServer, receive_ids
 from sos.catalog.rules.replicas.drops import may_have_drops
 from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.schema.model import NodeId
+from sos.link.jobs import Report
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.replicas.peers import MemberAddresses
+from sos.workers.erasure.recoder import Recoder
 from sos.workers.inventory.listing import PeerListing
+from sos.workers.inventory.passes import Inventory
 from sos.workers.inventory.walk import InventoryWalk
 from sos.workers.repair.messages import Counts, Order, Task
 from sos.workers.repair.ranges import MemberFiles, RangeWalk
+from sos.workers.replicas.replica_drop import ReplicaDropper
 from sos.workers.resync.protocol import request_outcomes
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import IdSource
-    from sos.blob.rpc.client import PeerClient
-    from sos.blob.rpc.exchange import PeerExchange
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.blob.rpc.server import PeerServer
-    from sos.catalog.schema.model import NodeId
-    from sos.link.jobs import Report
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
-    from sos.workers.erasure.recoder import Recoder
-    from sos.workers.inventory.passes import Inventory
-    from sos.workers.replicas.replica_drop import ReplicaDropper
-    from sos.workers.resync.pull import Puller
+from sos.workers.resync.pull import Puller
 
 ROUTE: Final = "/range"
 _REPLY_S: Final = 0.5

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Unavailable, first_error
 from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
@@ -17,15 +17,13 @@ from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.drops import Surplus
 from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Change, Encode, Planner, Replace
 from sos.workers.erasure.batches import Recoding, in_batches
 from sos.workers.repair.messages import Counts, Order, Task
 from sos.workers.replicas import unindexed
 from sos.workers.resync.protocol import Outcomes
 from sos.workers.resync.pull import ROWS
-
-if TYPE_CHECKING:
-    from sos.service.catalog_access.client import CatalogClient
 
 PAGE_PAUSE_S: Final = 0.001  # Leaves half of the gateway's time to clients.
 # Batches in flight. The second keeps the member busy while the first waits for its last blobs.

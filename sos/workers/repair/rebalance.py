@@ -20,7 +20,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import asdict
 
@@ -29,21 +29,19 @@ from sos.base.limits import GIB
 from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RebalancePass, RecordRebalance
 from sos.catalog.store.reading.rebalancing import current_pass, has_passes
 from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
+from sos.workers.repair.orders import Orders
 from sos.workers.repair.ranges import PAGE_PAUSE_S, placed_blobs
 from sos.workers.replicas import unindexed
 from sos.workers.resync.pull import ROWS
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import NodeId
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.workers.repair.orders import Orders
 
 _ROUND_S: Final = 1.0
 _RANGE_BLOBS_MIN: Final = 64

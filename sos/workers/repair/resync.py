@@ -13,24 +13,22 @@ from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from functools import partial
 from itertools import groupby, islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from sos.base.concurrency import task_group
+from sos.base.reporting.metrics import Metrics
+from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.catalog.store.reading.views import View
+from sos.link.jobs import Report
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Planner
+from sos.shared.redundancy import Scheme
 from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
+from sos.workers.repair.orders import Orders
 from sos.workers.replicas import unindexed
-
-if TYPE_CHECKING:
-    from sos.base.reporting.metrics import Metrics
-    from sos.catalog.schema.model import NodeId
-    from sos.catalog.schema.replicas.holder_sets import HolderSet
-    from sos.link.jobs import Report
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.shared.redundancy import Scheme
-    from sos.workers.repair.orders import Orders
 
 _ORDER_SETS: Final = 64  # Keeps an order within one frame.
 _URGENT_CHECK_S: Final = 10.0

@@ -4,15 +4,20 @@ import asyncio
 from collections import deque
 from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import asdict, replace
 
 from sos.base.errors import first_error
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
+from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.catalog.store.reading.views import View
+from sos.link.jobs import Report
+from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.convert import Converter
 from sos.workers.repair.messages import (
@@ -24,16 +29,9 @@ from sos.workers.repair.messages import (
     WatchReplicas,
     describe_failure,
 )
+from sos.workers.repair.orders import Orders
 from sos.workers.repair.rebalance import Rebalancer
 from sos.workers.replicas import unindexed
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import BlobId, NodeId
-    from sos.catalog.schema.replicas.holder_sets import HolderSet
-    from sos.link.jobs import Report
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.workers.repair.orders import Orders
 
 _ROUND_S: Final = 0.5
 _SETTLE_ROUNDS: Final = 2  # The last replica of a write usually arrives within this many rounds.

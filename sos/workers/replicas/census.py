@@ -12,12 +12,12 @@ from msgspec import field
 from sos.catalog.census import Census, Scope, Tally, estimate_room
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import NodeId
+from sos.catalog.schema.replicas.holder_sets import HolderSet
+from sos.catalog.store.reading.views import View
 from sos.link.jobs import Job
 from sos.workers.replicas.unindexed import holder_sets
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.replicas.holder_sets import HolderSet
-    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
 
 _PAGE_SETS: Final = 64  # The sets that are counted between two yields to client requests.

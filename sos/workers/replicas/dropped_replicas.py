@@ -11,27 +11,25 @@ the replica as gained.
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.base.timing.ticks import until_tick_s
+from sos.blob.store.files import BlobFiles
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.replicas.drops import drop_progress, fenced
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.keys import first_index_of
+from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.drop_tables import DROPPED
 from sos.catalog.schema.replicas.drops import DROPS_MAX, ClearDropped
 from sos.catalog.schema.results import Rejection
 from sos.catalog.store.reading.drops import list_dropped
-
-if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.blob.store.files import BlobFiles
-    from sos.catalog.schema.model import BlobId, NodeId
-    from sos.catalog.store.reading.views import View
-    from sos.host.gateway_locks import GatewayLocks
-    from sos.service.catalog_access.client import CatalogClient
+from sos.catalog.store.reading.views import View
+from sos.host.gateway_locks import GatewayLocks
+from sos.service.catalog_access.client import CatalogClient
 
 _PAGE_PAUSE_S: Final = 0.01  # A long backup can leave millions of rows to step over.
 # A gateway proposes ClearDropped for this node only while it holds this lock.

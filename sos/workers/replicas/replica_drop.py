@@ -9,25 +9,23 @@ from collections.abc import Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import RESYNC_BATCH_BLOBS
 from sos.base.reporting.telemetry import log
+from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import NotHere
+from sos.blob.rpc.handshake import PeerAddress
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.drops import DROPS_MAX, DropReplicas, Surplus
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.replicas.peers import MemberAddresses
 from sos.workers.resync.protocol import request_outcomes
 from sos.workers.resync.pull import Puller
-
-if TYPE_CHECKING:
-    from sos.blob.rpc.client import PeerClient
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.catalog.schema.model import BlobId, NodeId
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
 
 __all__ = ["ReplicaDropper", "Surplus"]
 

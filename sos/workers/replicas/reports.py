@@ -10,30 +10,25 @@ them. See docs/internals/blob-lifecycle.md, "Replica reports".
 """
 
 import asyncio
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from sos.base.errors import Unavailable
+from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import log
+from sos.blob.rpc.client import PeerClient
 from sos.blob.rpc.errors import Damaged, NotHere
+from sos.blob.rpc.exchange import PeerExchange
+from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.messages import Status
-from sos.blob.rpc.server import receive_ids
+from sos.blob.rpc.server import PeerServer, receive_ids
+from sos.blob.store.files import BlobFiles
 from sos.blob.store.format import BLOB_ID_BYTES
-from sos.catalog.schema.model import BlobId
+from sos.catalog.rules.replicas.drops import Fences
+from sos.catalog.schema.model import BlobId, NodeId
 from sos.link.protocol import LossesUnknown, Message
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
-
-    from sos.base.reporting.metrics import Metrics
-    from sos.blob.rpc.client import PeerClient
-    from sos.blob.rpc.exchange import PeerExchange
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.blob.rpc.server import PeerServer
-    from sos.blob.store.files import BlobFiles
-    from sos.catalog.rules.replicas.drops import Fences
-    from sos.catalog.schema.model import NodeId
-    from sos.service.replicas.peers import MemberAddresses
+from sos.service.replicas.peers import MemberAddresses
 
 ROUTE: Final = "/stored"
 # A report takes effect only after the command that references the blob has committed, and that

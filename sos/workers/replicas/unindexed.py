@@ -11,11 +11,11 @@ from collections.abc import AsyncIterator, Callable, Collection
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.replicas.holder_sets import HOLDER_SETS, HolderSet
 from sos.catalog.store.reading.views import View
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
     from sos.service.catalog_access.client import CatalogClient
 
 _ROWS: Final = 256  # A page blocks the gateway for about a millisecond.

@@ -6,16 +6,14 @@ blob. ``pull`` does the work.
 
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Unavailable
+from sos.blob.rpc.client import PeerClient
+from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
-
-if TYPE_CHECKING:
-    from sos.blob.rpc.client import PeerClient
-    from sos.blob.rpc.handshake import PeerAddress
 
 ROUTE: Final = "/pull"
 VERIFY_ROUTE: Final = "/verify"

@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Ite
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from sos.base.errors import Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.failpoints import hit
@@ -27,26 +27,21 @@ from sos.base.limits import (
     RESYNC_PARALLEL_BUNDLES,
     RESYNC_PARALLEL_LARGE,
 )
+from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import log
-from sos.blob.rpc.batch_fetch import WantedBlob
-from sos.blob.rpc.server import receive_ids, split_ids
-from sos.catalog.schema.model import BlobId, NodeId
+from sos.blob.rate_limit import Throttle
+from sos.blob.replica_pull import ReplicaPuller
+from sos.blob.rpc.batch_fetch import BatchReader, WantedBlob
+from sos.blob.rpc.exchange import PeerExchange
+from sos.blob.rpc.handshake import PeerAddress
+from sos.blob.rpc.server import PeerServer, receive_ids, split_ids
+from sos.blob.store.files import BlobFiles
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.reading.drops import read_fences
+from sos.catalog.store.reading.views import View
+from sos.service.catalog_access.client import CatalogClient
+from sos.service.replicas.peers import MemberAddresses
 from sos.workers.resync.protocol import ROUTE, VERIFY_ROUTE, Outcomes, Pulled, as_pieces
-
-if TYPE_CHECKING:
-    from sos.base.reporting.metrics import Metrics
-    from sos.blob.rate_limit import Throttle
-    from sos.blob.replica_pull import ReplicaPuller
-    from sos.blob.rpc.batch_fetch import BatchReader
-    from sos.blob.rpc.exchange import PeerExchange
-    from sos.blob.rpc.handshake import PeerAddress
-    from sos.blob.rpc.server import PeerServer
-    from sos.blob.store.files import BlobFiles
-    from sos.catalog.schema.model import BlobRecord
-    from sos.catalog.store.reading.views import View
-    from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
 
 # Catalog rows per page. A page blocks the gateway for about a millisecond.
 ROWS: Final = 256

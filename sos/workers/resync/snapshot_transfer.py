@@ -20,6 +20,7 @@ from sos.base.limits import BLOCK_BYTES, COPY_SYNC_BYTES, MIB, SNAPSHOT_COPIES_M
 from sos.base.names.node_id import name_of
 from sos.base.reporting.snapshot_progress import OWN_DISK_WORDS
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock, IdSource
 from sos.blob.rpc.errors import NotHere
 from sos.blob.rpc.messages import Status
 from sos.blob.store.disk_threads import await_uncancelled
@@ -33,7 +34,6 @@ from sos.host.storage.io_errors import is_disk_fault
 from sos.link.jobs import Job, Report
 
 if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock, IdSource
     from sos.blob.rate_limit import Throttle
     from sos.blob.rpc.client import PeerClient
     from sos.blob.rpc.exchange import PeerExchange

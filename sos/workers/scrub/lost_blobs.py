@@ -6,13 +6,12 @@ from typing import TYPE_CHECKING, Final
 from sos.base.limits import LOST_BLOBS_LISTED_MAX
 from sos.base.names.snapshot_names import history_note
 from sos.base.reporting.telemetry import log
-from sos.catalog.schema.model import Versioning, VersionNumber
+from sos.catalog.schema.model import BlobId, BlobRecord, Versioning, VersionNumber
 from sos.service.replicas.missing_blobs import AffectedObject, affected_objects
+from sos.service.replicas.peers import MemberAddresses
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import BlobId, BlobRecord
     from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
 
 # Computes a version's S3 id from the cluster secret (``sos.s3.protocol.version_ids``).
 VersionId = Callable[[bytes, VersionNumber], str]

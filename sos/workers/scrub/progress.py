@@ -5,16 +5,15 @@ from typing import TYPE_CHECKING, Final
 
 from sos.base.reporting.scrub_figures import ScrubFigures
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.replicas.placement import placement_policy
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.reading.views import View
 from sos.workers.scrub.lost_blobs import LostBlobs
-from sos.workers.scrub.state import Position
+from sos.workers.scrub.state import Position, ScrubStateFile
 
 if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import NodeId
-    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
-    from sos.workers.scrub.state import ScrubStateFile
 
 _SAVE_S: Final = 10.0  # A restart repeats at most this much of the rate-limited pass.
 _RECOUNT_S: Final = 10.0

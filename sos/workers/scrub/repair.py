@@ -13,23 +13,21 @@ from sos.base.limits import (
     RESYNC_BATCH_BLOBS,
 )
 from sos.base.reporting.telemetry import log
+from sos.base.timing.clock import Clock
 from sos.base.timing.progress_deadline import progress_timeout
-from sos.blob.store.verify import Checked, Expected, ReplicaState
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.verify import Checked, Checker, Expected, ReplicaState
 from sos.catalog.rules.replicas.placement import placement_policy
-from sos.catalog.schema.model import BlobId, BlobRecord
+from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
+from sos.catalog.schema.replicas.holder_sets import HolderSet
+from sos.catalog.store.reading.views import View
+from sos.service.replicas.peers import MemberAddresses
 from sos.workers.scrub.lost_blobs import LostBlobs, VersionId
+from sos.workers.scrub.progress import ScrubProgress
 
 if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.blob.store.files import BlobFiles
-    from sos.blob.store.verify import Checker
-    from sos.catalog.schema.model import NodeId
-    from sos.catalog.schema.replicas.holder_sets import HolderSet
-    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
     from sos.workers.resync.protocol import Outcomes
-    from sos.workers.scrub.progress import ScrubProgress
 
 PAGE_ROWS: Final = 500  # Catalog rows that scrub decodes between two yields to the event loop.
 REPAIR_POLL_S: Final = 0.25

@@ -27,13 +27,13 @@ from sos.catalog.schema.model import BlobRecord
 from sos.workers.scrub.state import Position
 
 if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.blob.store.verify import Checker
-    from sos.catalog.schema.model import NodeId
-    from sos.catalog.store.reading.views import View
     from sos.service.catalog_access.client import CatalogClient
-    from sos.workers.scrub.progress import ScrubProgress
 
+from sos.base.timing.clock import Clock
+from sos.blob.store.verify import Checker
+from sos.catalog.schema.model import NodeId
+from sos.catalog.store.reading.views import View
+from sos.workers.scrub.progress import ScrubProgress
 from sos.workers.scrub.repair import PAGE_ROWS, ScrubRepairer
 
 # Small rows cost CPU time rather than disk time. Counted by their size alone, the rows of empty

@@ -3,14 +3,11 @@
 import json
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from pathlib import Path
+from typing import Final, NamedTuple
 
+from sos.catalog.schema.model import NodeId
 from sos.host.filesystem.anchor import overwrite
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from sos.catalog.schema.model import NodeId
 
 _VERSION: Final = 1  # A file without a version field also has this version.
 

@@ -32,19 +32,19 @@ from sos.workers.scrub.lost_blobs import VersionId
 from sos.workers.scrub.state import Position
 
 if TYPE_CHECKING:
-    from sos.base.timing.clock import Clock
-    from sos.blob.store.files import BlobFiles
-    from sos.blob.store.verify import Checker
-    from sos.catalog.schema.model import NodeId
     from sos.service.catalog_access.client import CatalogClient
-    from sos.service.replicas.peers import MemberAddresses
     from sos.workers.resync.protocol import Outcomes
-    from sos.workers.scrub.state import ScrubStateFile
 
 from sos.base.reporting.scrub_figures import ScrubFigures
+from sos.base.timing.clock import Clock
+from sos.blob.store.files import BlobFiles
+from sos.blob.store.verify import Checker
+from sos.catalog.schema.model import NodeId
+from sos.service.replicas.peers import MemberAddresses
 from sos.workers.scrub.progress import ScrubProgress
 from sos.workers.scrub.repair import ScrubRepairer
 from sos.workers.scrub.scan import ScrubScanner
+from sos.workers.scrub.state import ScrubStateFile
 
 # Attempts of 3 s each. They cover an election, or replaying the log after a restart.
 _BARRIER_ATTEMPTS: Final = 6

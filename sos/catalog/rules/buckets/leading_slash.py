@@ -18,6 +18,7 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.leading_slash import names_slash_key, split_resource
 from sos.catalog.rules.security.stored_policies import identity_policies
 from sos.catalog.schema import keys
+from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.model import AccountId, BucketRecord, BucketSetting
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.signers import operator_account
@@ -25,7 +26,6 @@ from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 
 if TYPE_CHECKING:
     from sos.catalog.rules.view import CatalogView, Rows
-    from sos.catalog.schema.commands import PutBucketSetting
 
 
 def slash_setting_refusal(

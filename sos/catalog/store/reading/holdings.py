@@ -3,7 +3,7 @@
 The inventory reads every blob row, so this module decodes only a few fields and builds no records.
 """
 
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from msgspec import DecodeError, Raw, Struct
 from msgspec.msgpack import Decoder
@@ -11,9 +11,7 @@ from msgspec.msgpack import Decoder
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.schema.records import decode_blob, unseal
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.views import View
+from sos.catalog.store.reading.views import View
 
 
 class Holdings(NamedTuple):

@@ -1,21 +1,17 @@
 """A cache of the parsed access settings of buckets."""
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
-from sos.catalog.schema.model import AccountId, BucketSetting
+from sos.catalog.schema.model import AccountId, BucketRecord, BucketSetting
 from sos.catalog.schema.records import CHECKSUM_BYTES
+from sos.catalog.store.reading.views import View
 from sos.s3.access.buckets.bucket_settings import block_of, ownership_of
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.principals.principal import principal_of
 from sos.s3.protection.mirrors import MirrorProtection, source_drops_leading_slash
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from sos.catalog.schema.model import BucketRecord
-    from sos.catalog.store.reading.views import View
 
 _RULES_MAX: Final = 1024  # the number of buckets in the cache
 

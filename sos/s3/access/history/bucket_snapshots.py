@@ -1,6 +1,7 @@
 """The permissions that operations on snapshots need besides their declared actions. Pure."""
 
-from typing import TYPE_CHECKING, Final, NoReturn
+from collections.abc import Mapping
+from typing import Final, NoReturn
 
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, TaskKind
@@ -10,14 +11,10 @@ from sos.s3.access.history.past_objects import check_past, past_keys_of
 from sos.s3.access.history.restored_objects import OBJECT_KEYS
 from sos.s3.access.permissions import BucketRules, is_denied, may, may_list_key
 from sos.s3.access.policy.model import ARN_PREFIX
+from sos.s3.access.principals.principal import Principal
 from sos.s3.access.whole_prefix import decide_on_prefix
 from sos.s3.errors import AccessDenied
 from sos.s3.routing import operations as ops
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.s3.access.principals.principal import Principal
 
 _READ: Final = (GET, "s3:getobjecttagging")
 _ON_EVERY_KEY: Final[dict[type, tuple[str, ...]]] = {

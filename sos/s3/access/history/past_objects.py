@@ -13,17 +13,16 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from sos.base.errors import NotAllowed
 from sos.catalog.rules.history.last_tags import last_tags
+from sos.catalog.schema.model import BucketRecord, ObjectRecord
 from sos.s3.access.actions import Permission
-from sos.s3.access.permissions import decide_s3, denial_error, is_denied
+from sos.s3.access.decisions import Decision
+from sos.s3.access.permissions import BucketRules, decide_s3, denial_error, is_denied
 from sos.s3.access.policy.conditions import EVERY_KEY, PREFIX
+from sos.s3.access.principals.principal import Principal
 from sos.s3.routing import operations as ops
 
 if TYPE_CHECKING:
-    from sos.catalog.schema.model import BucketRecord, ObjectRecord
     from sos.catalog.store.reading.views import View
-    from sos.s3.access.decisions import Decision
-    from sos.s3.access.permissions import BucketRules
-    from sos.s3.access.principals.principal import Principal
 
 
 class PastKeys(NamedTuple):

@@ -4,9 +4,9 @@ A transaction's copy, an undo and a rollback keep the encryption, the storage cl
 the object. Policies therefore see these properties, and never the request's own headers.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from sos.catalog.schema.model import STANDARD_CLASS, KmsLabel
+from sos.catalog.schema.model import STANDARD_CLASS, KmsLabel, ObjectRecord
 from sos.catalog.schema.security.condition_keys import (
     KMS_KEY_ID,
     LOCK_KEY_PREFIX,
@@ -16,9 +16,6 @@ from sos.catalog.schema.security.condition_keys import (
 from sos.s3.access.policy.context import ENCRYPTION_CONTEXTS, context_of_encryption
 from sos.s3.protocol.encryption import BUCKET_KEY_HEADER
 from sos.s3.protocol.metadata import STORAGE_CLASS_HEADER
-
-if TYPE_CHECKING:
-    from sos.catalog.schema.model import ObjectRecord
 
 _CLASS_KEY: Final = f"s3:{STORAGE_CLASS_HEADER}"
 _STORED_KEYS: Final = (_CLASS_KEY, KMS_KEY_ID, *sorted(set().union(*ENCRYPTION_CONTEXTS)))

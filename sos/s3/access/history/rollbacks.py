@@ -12,37 +12,33 @@ A search that would outlast the client's timeout ends with a 503, and the retry 
 
 import asyncio
 import math
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.errors import NotAllowed
+from sos.base.names.kms_key import KmsKey
+from sos.base.timing.clock import Clock
 from sos.catalog.rules.history.reads import Difference, find_snapshot, spans_after
 from sos.catalog.rules.history.task_protection import needs_write, restored_lock
 from sos.catalog.rules.history.tasks import planned_rollback
+from sos.catalog.schema.model import AccessKeyId, BucketRecord, ObjectLock, ObjectRecord
+from sos.catalog.schema.snapshots.bucket_tasks import BucketTask
+from sos.catalog.store.reading.views import View
 from sos.s3.access.actions import PUT, PUT_TAGGING, Permission
+from sos.s3.access.authorize import RequestAuthorization
 from sos.s3.access.history.bucket_snapshots import context_of_restore, refuse
 from sos.s3.access.history.restored_objects import OBJECT_KEYS, context_of_stored
-from sos.s3.access.permissions import decide_s3
+from sos.s3.access.permissions import BucketRules, decide_s3
 from sos.s3.access.policy.context import context_of_lock, context_of_tags, with_kms_key
 from sos.s3.access.policy.kms_denies import KMS_ACTIONS
+from sos.s3.access.principals.principal import Principal
 from sos.s3.documents.transaction import quoted
 from sos.s3.errors import ServiceUnavailable
 from sos.s3.http.cooperative import TimeSlicer
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable, Mapping
-
-    from sos.base.names.kms_key import KmsKey
-    from sos.base.timing.clock import Clock
-    from sos.catalog.schema.model import AccessKeyId, BucketRecord, ObjectLock, ObjectRecord
-    from sos.catalog.schema.snapshots.bucket_tasks import BucketTask
-    from sos.catalog.store.reading.views import View
-    from sos.s3.access.authorize import RequestAuthorization
-    from sos.s3.access.permissions import BucketRules
-    from sos.s3.access.principals.principal import Principal
-    from sos.s3.routing.operations import RollbackBucket
-    from sos.service.catalog_access.session import CatalogSession
+from sos.s3.routing.operations import RollbackBucket
+from sos.service.catalog_access.session import CatalogSession
 
 _REQUEST_S_MAX: Final = 40.0  # SDKs and proxies commonly wait 60 s for a response.
 _UNFINISHED_MAX: Final = 16

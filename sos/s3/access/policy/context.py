@@ -4,9 +4,12 @@ Sources: IAM User Guide, global condition context keys; AWS's "Actions, resource
 keys for Amazon S3".
 """
 
+from collections.abc import Container, Iterable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from sos.catalog.schema.model import EncryptionMode
+from sos.base.names.kms_key import KmsKey
+from sos.catalog.schema.commands import DeleteEntry
+from sos.catalog.schema.model import Encryption, EncryptionMode, ObjectLock
 from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,
     GROUPS,
@@ -26,6 +29,7 @@ from sos.catalog.schema.security.condition_keys import (
 from sos.s3.access.policy.trust import CLIENT_CLAIM
 from sos.s3.auth import sigv2
 from sos.s3.auth.sigv4 import has_sigv4_query
+from sos.s3.documents.tagging import Tags
 from sos.s3.http.head import RequestHead, with_query_headers
 from sos.s3.protocol.encryption import AES256, ALGORITHM_HEADER, AWS_KMS, SSE_HEADER
 from sos.s3.routing import operations as ops
@@ -35,14 +39,8 @@ from sos.shared.lifecycle_rule import DAY_MS
 from sos.shared.signing_keys import ALGORITHM
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Mapping
-
-    from sos.base.names.kms_key import KmsKey
-    from sos.catalog.schema.commands import DeleteEntry
-    from sos.catalog.schema.model import Encryption, ObjectLock
     from sos.s3.access.actions import Permission
     from sos.s3.client import Client
-    from sos.s3.documents.tagging import Tags
 
 # The values of s3:authType.
 SIGNED = "REST-HEADER"

@@ -9,11 +9,10 @@ import json
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.schema.security.identities import IdentityKind
+from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 
 if TYPE_CHECKING:
     from sos.catalog.rules.security.identity_reader import IdentityReader
-    from sos.catalog.schema.security.identities import IdentityRecord
 
 _DENY_ALL: Final = {"Sid": "GroupIsDisabled", "Effect": "Deny", "Action": "*", "Resource": "*"}
 _LOCKOUT: Final = ("minio-lockout", json.dumps({"Version": "2012-10-17", "Statement": [_DENY_ALL]}))

@@ -1,21 +1,20 @@
 """Builds the principal of a user, an access key or a session from the catalog's records. Pure."""
 
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS
+from sos.catalog.schema.model import AccessKeyRecord
+from sos.catalog.schema.security.identities import IdentityRecord
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.access.policy.model import Effect, Policy, PolicyKind, merge_policies
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.principals.group_lockout import without_stale_lockout
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
     from sos.catalog.rules.security.identity_reader import IdentityReader
-    from sos.catalog.schema.model import AccessKeyRecord
-    from sos.catalog.schema.security.identities import IdentityRecord
     from sos.s3.access.principals.principal import Principal
     from sos.s3.auth.session_token import SessionClaims
 

@@ -1,8 +1,9 @@
 """Says whether a user or role may perform an action, by the decisions that requests use."""
 
 import re
+from collections.abc import Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.admin_actions import EXPLICIT_ACTIONS
@@ -23,6 +24,7 @@ from sos.catalog.schema.security.condition_keys import (
 )
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.signers import NO_KEY
+from sos.catalog.store.reading.views import View
 from sos.s3.access.actions import (
     BUCKET,
     DECIDED_ACTIONS,
@@ -60,11 +62,6 @@ from sos.s3.protocol.encryption import AWS_KMS
 from sos.s3.routing.operations import READ_SNAPSHOT
 from sos.s3.routing.parsing import SNAPSHOT_READS
 from sos.s3.routing.registry import DECLARATIONS
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from sos.catalog.store.reading.views import View
 
 _OTHER_ACTION: Final = re.compile(r"(?:iam|sts|admin):[a-z]{1,100}")
 _NAMES_MAX: Final = 20

@@ -5,12 +5,16 @@ unknown, and in a folder so is its key. Each statement that depends on them is f
 caller's favour, so a predicted denial is certain. A prediction never grants anything.
 """
 
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
 from sos.catalog.schema.security.condition_keys import ABSENT_KEYS
+from sos.catalog.store.reading.views import View
 from sos.s3.access.actions import DELETE, GET, Permission
+from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.decisions import Decision, decide
 from sos.s3.access.kms import is_closed_to, label_in
 from sos.s3.access.limited_keys import KeyLimitExceeded, check_target, needs_admin
@@ -18,18 +22,10 @@ from sos.s3.access.permissions import CONTENT_ACTIONS, BucketRules, decide_s3, m
 from sos.s3.access.policy.context import context_of_object
 from sos.s3.access.policy.model import ARN_PREFIX, Effect, Policy, Resource, Statement
 from sos.s3.access.policy.patterns import WILDCARD, Pattern, Template
-from sos.s3.auth.caller import ANONYMOUS_CALLER
+from sos.s3.access.principals.principal import Principal
+from sos.s3.auth.caller import ANONYMOUS_CALLER, Caller
 from sos.s3.routing.declaration import Declaration, KeyScope
 from sos.s3.routing.registry import DECLARATIONS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
-    from sos.catalog.store.reading.views import View
-    from sos.s3.access.buckets.rules_cache import RulesCache
-    from sos.s3.access.principals.principal import Principal
-    from sos.s3.auth.caller import Caller
 
 _ANYTHING: Final = Pattern("*")
 # One class serves several operations of the S3 API. Their names are the method and this noun.

@@ -17,8 +17,9 @@ follow SOS's rules. A fork does not record its source, so ``list_forks`` fails a
 """
 
 import re
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from sos.base.names.bucket_names import is_bucket_name
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, InvalidBucketName, NoSuchBucket
@@ -34,9 +35,6 @@ from sos.s3.routing.operations.bucket_snapshots import (
 )
 from sos.s3.routing.operations.common import plan_configuration
 from sos.s3.routing.unsupported_headers import TIGRIS_ENABLE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 TIGRIS_VERSION: Final = "x-tigris-snapshot-version"
 _SNAPSHOT: Final = "x-tigris-snapshot"

@@ -4,11 +4,11 @@ import json
 import os
 import signal
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from sos.base.errors import (
     DAMAGE_NOTE_NAME,
@@ -45,9 +45,6 @@ from sos.raft.snapshot import detached_message, will_attach
 from sos.raft.transport.boot_numbers import BOOTS_NAME, decode_boots
 from sos.tools.checkers.verify.findings import Finding, Progress, shortage_message
 from sos.tools.checkers.verify.readonly import ReadOnlyDisk
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _PROGRESS_BYTES: Final = 16 * 1024 * 1024
 _ERROR_CHARS: Final = 300

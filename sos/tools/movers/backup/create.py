@@ -35,6 +35,7 @@ from sos.tools.transfer.destination import Destination
 from sos.tools.transfer.export_client import Export, SnapshotGone, open_export
 from sos.tools.transfer.locks import Lock, LockKind, hold_lock
 from sos.tools.transfer.meter import Meter
+lazy from sos.tools.transfer.downloaded_export import download_export
 
 # After this long without progress, the backup takes a new snapshot, from the next node if it can.
 _RETRY_S_MAX: Final = 15.0
@@ -110,8 +111,6 @@ async def _open_any_export(client: BulkClient) -> AsyncIterator[Export]:
             if no_space.status != _NO_SPACE:
                 raise
             # This module loads the whole catalog store, whose memory other backups do not need.
-            from sos.tools.transfer.downloaded_export import download_export
-
             try:
                 export = await stack.enter_async_context(download_export(client))
             except BulkRefused as error:

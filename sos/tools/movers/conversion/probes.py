@@ -22,6 +22,8 @@ from sos.net.binding import open_listener
 from sos.node.startup.launcher import prepare_directory
 from sos.node.supervision.loop import SupervisorLoop
 from sos.tools.movers.conversion.request import say
+lazy from sos.net.tls import tls_context  # It costs 1 MiB of memory.
+lazy from sos.node.startup.https import prepare_certificate
 
 assert sys.platform == "linux"
 
@@ -81,13 +83,9 @@ def run_behind_probes(work: Callable[[], None], config: Config, flags: Mapping[s
 
 
 def _open(config: Config, port: str, flag: str) -> FallbackServer:
-    from sos.net.tls import tls_context  # Imported late: it costs 1 MiB of memory.
-
     settings, prefix = (config.s3, b"/_sos") if port == "s3" else (config.admin, b"")
     if config.node.https and not os.path.exists(settings.tls_cert):
         # A new drive must be empty, so this certificate stays with the conversion's files.
-        from sos.node.startup.https import prepare_certificate
-
         directory = os.path.join(config.node.data, CONVERSION_NAME)
         prepare_directory(config.node.data)
         prepare_directory(directory)

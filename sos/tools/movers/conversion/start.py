@@ -25,6 +25,7 @@ from sos.node.startup.objections import Objections
 from sos.tools.movers.conversion import state
 from sos.tools.movers.conversion.request import Request, say
 from sos.tools.movers.conversion.state import DriveState
+lazy from sos.tools.movers.conversion.source import effective_settings
 
 
 class Action(StrEnum):
@@ -174,8 +175,6 @@ def stored_settings(
     with_secrets = not has_master_key()
 
     def read(_: str) -> dict[str, str]:  # Runs in a child, so the node skips this import.
-        from sos.tools.movers.conversion.source import effective_settings
-
         return effective_settings(request).stored_as_variables(with_secrets=with_secrets)
 
     unanswered = {"": ""}
