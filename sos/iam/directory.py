@@ -16,7 +16,6 @@ from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.timing.level_adoption import await_first_level
 from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import Command
@@ -52,10 +51,6 @@ class Catalog(Protocol):
 
     async def propose(self, command: Command) -> Result:
         """Commit ``command``. Raises: Unavailable, OutcomeUnknown."""
-        ...
-
-    def is_adopting_level(self) -> bool:
-        """Return whether this is a new cluster whose feature level is about to rise."""
         ...
 
 
@@ -94,9 +89,6 @@ class Directory:
         ``finish`` makes a change outside the identities from the last result, before the audit.
         The committed changes of records are appended to ``changes``.
         """
-        if any(step.action.is_write for step in steps):
-            # What is stored for a key, a grant or an issuer depends on the level.
-            await await_first_level(self._catalog.is_adopting_level)
         outcome = "unknown"  # This stays if the proposal times out or the request is cancelled.
         plan = _Plan([], None)
         targets: list[dict[str, str]] = [{} for _ in steps]

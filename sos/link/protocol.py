@@ -117,7 +117,6 @@ class NodeState:
     other_domains: tuple[str, ...] | None = None
     # The lowest feature level among the members that have reported theirs.
     reported_level: int = LEVEL
-    is_adopting_level: bool = False  # The cluster is new, and its feature level is about to rise.
     tls: TlsState = field(default_factory=lambda: TlsState(keys=()))
     # The policy can trail the catalog's by half a second. Apply checks the quorum again.
     policy: PlacementPolicy = field(default_factory=lambda: FULL_REPLICATION)

@@ -1,4 +1,4 @@
-"""A script registers an issuer while a new cluster is still adopting its feature level."""
+"""A script registers an issuer as soon as a new cluster has formed."""
 
 import json
 from contextlib import closing
@@ -7,7 +7,6 @@ import pytest
 
 from sos.admin.authentication import Caller, Credential
 from sos.admin.stores.identities import Identities
-from sos.base.features import LEVEL_TEAMS
 from tests.support.node_sim.cluster import Cluster
 
 
@@ -35,7 +34,6 @@ def test_first_issuer_of_a_new_cluster_chooses_its_scopes(nodes, name):
         while machine.member is None:
             assert cluster.world.now < deadline_s
             cluster.world.run_for(0.001)
-        assert machine.member.consensus.feature_gate.applied_level() < LEVEL_TEAMS
         shown = []
         loop = machine.core.loop
         loop.call_soon(lambda: loop.create_task(register_issuer(machine, shown)))

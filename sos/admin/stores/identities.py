@@ -72,9 +72,6 @@ class Identities:
     async def propose(self, command: Command) -> Result:
         return await self._member.propose(command)
 
-    def is_adopting_level(self) -> bool:
-        return self._member.consensus.feature_gate.is_adopting()
-
     def step(self, name: str, plain: JsonObject, sealed: Mapping[str, str], key: str) -> Step:
         """Unseal the arguments of the action ``name`` with ``key``, and validate them."""
         action = ACTIONS.get(name)

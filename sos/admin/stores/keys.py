@@ -8,7 +8,6 @@ from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.keys import AccountRow
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.timing.level_adoption import await_first_level
 from sos.base.values import value
 from sos.catalog.rules.security.access_keys import recorded_creator
 from sos.catalog.schema.commands import (
@@ -189,7 +188,6 @@ class AccessKeys:
         expires_ms: int,
         creator: str,
     ) -> None:
-        await await_first_level(self._member.consensus.feature_gate.is_adopting)
         with self._member.store.view() as view:
             creator = recorded_creator(view, creator)
         what = "a key with --access write" if limits.objects_only else "this key"

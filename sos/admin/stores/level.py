@@ -9,7 +9,7 @@ def raisable_from(member: LocalMember) -> int | None:
     """Return the catalog's level, if the cluster was upgraded and a request could raise it."""
     gate = member.consensus.feature_gate
     level = gate.applied_level()
-    return level if level < LEVEL and not gate.is_adopting() else None
+    return level if level < LEVEL else None
 
 
 async def rise_since(member: LocalMember, before: int) -> str:

@@ -199,6 +199,7 @@ def has_long_report(payload: bytes) -> bool:
 # --- members and formation ------------------------------------------------------------------------
 # Nodes exchange these values before they share a catalog, so the formats have their own versions.
 forbid_later_fields(Member, FormationRecord)
+_FORMATION_WITH_LEVEL: Final = b"\x94\x01\x03"  # An array of four, with tag 1 and version 3.
 
 
 def _member_fields(member: Member) -> tuple[str, ...]:
@@ -292,22 +293,29 @@ def _member_with_role(value: object) -> Member:
 
 
 def encode_formation(record: FormationRecord) -> bytes:
-    """Return the bytes of the formation record, as nodes exchange and store them."""
+    """Return the bytes of the formation record, as nodes exchange and store them.
+
+    Version 2 has a sealed root secret. Version 3 puts the feature level before either form.
+    """
     sealed = record.sealed_root_secret
-    return pack(
-        (
-            1,
-            1 if sealed is None else 2,
-            record.cluster_id,
-            [_member_fields(member) for member in record.members],
-            record.root_access_key,
-            record.root_secret_key if sealed is None else wrapped_key_fields(sealed),
-            record.token_secret,
-            record.owner_id,
-            record.region,
-            record.created_ms,
-        )
+    fields = (
+        1,
+        1 if sealed is None else 2,
+        record.cluster_id,
+        [_member_fields(member) for member in record.members],
+        record.root_access_key,
+        record.root_secret_key if sealed is None else wrapped_key_fields(sealed),
+        record.token_secret,
+        record.owner_id,
+        record.region,
+        record.created_ms,
     )
+    return pack(fields if record.level == LEVEL_BASE else (1, 3, record.level, fields))
+
+
+def has_formation_level(data: bytes) -> bool:
+    """Return whether the encoded formation record names a feature level."""
+    return data.startswith(_FORMATION_WITH_LEVEL)
 
 
 def _formation(fields: list[Any]) -> FormationRecord:
@@ -329,7 +337,17 @@ def _sealed_formation(fields: list[Any]) -> FormationRecord:
     return replace(record, sealed_root_secret=wrapped_key_from(fields[3]))
 
 
+def _formation_with_level(fields: list[Any]) -> FormationRecord:
+    level, (tag, version, *rest) = fields
+    if number(level) <= LEVEL_BASE:
+        raise refuse("level of a formation record")
+    return replace(_FORMATIONS_WITHOUT_LEVEL[number(tag), number(version)](rest), level=level)
+
+
+_FORMATIONS_WITHOUT_LEVEL: Final = {(1, 1): _formation, (1, 2): _sealed_formation}
+
+
 def decode_formation(data: bytes) -> FormationRecord:
     """Return the formation record in ``data``. Raises: PackingError."""
-    decoders = {(1, 1): _formation, (1, 2): _sealed_formation}
+    decoders = _FORMATIONS_WITHOUT_LEVEL | {(1, 3): _formation_with_level}
     return decode_versioned(decoders, data, "formation record")

@@ -598,6 +598,7 @@ class FormationRecord:
     created_ms: int
     # Replaces ``root_secret_key`` if the cluster was formed with a master key, which it adopts.
     sealed_root_secret: WrappedKey | None = None
+    level: int = features.LEVEL_BASE  # The feature level at which the catalog starts.
 
 
 def account_named(formation: FormationRecord, name: str) -> AccountId:

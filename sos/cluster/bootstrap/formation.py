@@ -16,6 +16,7 @@ from typing import Final
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.failpoints import hit
+from sos.base.features import check_level
 from sos.base.limits import PEER_CONFLICT_S_MAX
 from sos.base.names.node_id import name_of
 from sos.base.packing import PackingError
@@ -133,6 +134,8 @@ class FormationDriver:
         self._reports: dict[str, FormationReport] = {}
         # The notices of connected peers that belong to a cluster.
         self._notices: dict[str, FormedNotice] = {}
+        self._asked: set[str] = set()  # The connected peers whose promise is outstanding.
+        self._hung_up: set[str] = set()  # The names of those that disconnected instead.
         self._conflict_since: float | None = None
         self._started_at = clock.monotonic()
         self._failure: FatalStop | StartRefused | None = None
@@ -173,6 +176,9 @@ class FormationDriver:
         if report is not None and report.node == peer:
             del self._reports[name_of(peer)]
         self._notices.pop(peer, None)
+        if peer in self._asked:
+            self._asked.remove(peer)
+            self._hung_up.add(name_of(peer))
         self._changed.set()
 
     def on_message(self, peer: str, payload: bytes, /) -> None:
@@ -187,6 +193,9 @@ class FormationDriver:
                     if message.node != peer:
                         raise MessageRefused("the report is about another node")
                     self._reports[name_of(peer)] = message
+                    if message.promise is not None:
+                        self._asked.discard(peer)
+                        self._hung_up.discard(name_of(peer))
                     self._advance()
                 case Prepare():
                     self._on_prepare(peer, message)
@@ -252,6 +261,7 @@ class FormationDriver:
         for report in self._reports.values():
             peer = report.node
             if peer in promise.nodes and report.promise != promise:
+                self._asked.add(peer)
                 self._transport.send_formation(peer, request)
 
     def _on_prepare(self, peer: str, message: Prepare) -> None:
@@ -355,10 +365,13 @@ class FormationDriver:
         return decode_formation(formation.record)
 
     def _decoded(self, record: bytes) -> FormationRecord:
+        """Decode a peer's record. Raises: MessageRefused, NewerFormat."""
         try:
-            return decode_formation(record)
+            decoded = decode_formation(record)
         except PackingError as error:
             raise MessageRefused(f"not a formation record: {error}") from error
+        check_level("the cluster that this node would join", decoded.level)
+        return decoded
 
     def _seed_states(self) -> dict[str, FormationState]:
         """Return the states that the seed nodes reported. Other nodes have no part in formation."""
@@ -423,7 +436,7 @@ class FormationDriver:
             return (_dialed_by_cluster_message(claim),)
         if self._founder.marked_disks:
             return (lost_directory_message(self._founder, self._directory.path), *obstacles)
-        return obstacles
+        return (*obstacles, *map(_unanswered_message, sorted(self._hung_up)))
 
     def _join_obstacles(self) -> tuple[str, ...]:
         unformed = [
@@ -509,6 +522,13 @@ class FormationDriver:
         elif now - self._conflict_since > PEER_CONFLICT_S_MAX:
             link = conflicts[0]
             raise StartRefused(f"{link.where}: {link.trouble}{advice}")
+
+
+def _unanswered_message(name: str) -> str:
+    return (
+        f"{name} disconnected when it was asked to form the cluster: a new cluster has the feature "
+        f"level of this release, so upgrade {name} if it runs an older one"
+    )
 
 
 def _dialed_by_cluster_message(claim: Claim) -> str:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
 from sos.base.errors import StartRefused
+from sos.base.features import LEVEL
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.timing.clock import IdSource
 from sos.base.values import value
@@ -121,6 +122,7 @@ def make_record(
         owner_id=random(32).hex(),
         region=founder.region,
         created_ms=created_ms,
+        level=LEVEL,
     )
     if founder.master_keys is None or not (key_ids := founder.master_key_ids):
         return record

@@ -5,6 +5,7 @@ from typing import Final
 
 from sos.base.features import check_version
 from sos.base.values import value
+from sos.catalog.schema.codec import has_formation_level
 from sos.catalog.schema.model import NodeId
 from sos.host.storage.atomic_file import decode_document, encode_document
 from sos.host.storage.disk_interface import FileIdentity
@@ -17,6 +18,8 @@ _VERSION_LEFT_BEHIND: Final = 3
 # Written with ``allows_checkpoints``. An older release would open a crashed catalog without rolling
 # it back.
 _VERSION_CHECKPOINTS: Final = 4
+# Written with a formation record that names a level. An older release would take it for damage.
+_VERSION_FORMATION_LEVEL: Final = 5
 
 
 @value()
@@ -137,6 +140,9 @@ def encode_identity(identity: Identity, own: FileIdentity) -> bytes:
         document["repaired"] = identity.repaired
     if identity.allows_checkpoints:
         document["version"] = _VERSION_CHECKPOINTS
+    if not isinstance(formation, Empty) and has_formation_level(formation.record):
+        document["version"] = _VERSION_FORMATION_LEVEL
+        document["checkpoints"] = int(identity.allows_checkpoints)
     return encode_document(document)
 
 
@@ -149,7 +155,7 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
     document = decode_document(data)
     if document is None:
         return None
-    check_version("the data directory", document["version"], _VERSION_CHECKPOINTS)
+    check_version("the data directory", document["version"], _VERSION_FORMATION_LEVEL)
     formation: Formation = Empty()
     if document["state"] == "empty" and "returned" in document:
         formation = Empty(
@@ -179,7 +185,9 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
         left_behind=document.get("left_behind", 0),
         repaired=document.get("repaired", 0),
         knows_more=bool(document.get("knows_more", 0)),
-        allows_checkpoints=document["version"] == _VERSION_CHECKPOINTS,
+        allows_checkpoints=bool(
+            document.get("checkpoints", document["version"] == _VERSION_CHECKPOINTS)
+        ),
     )
     return identity, FileIdentity(
         inode=document["inode"],

@@ -14,7 +14,7 @@ from math import inf
 from typing import Final, Protocol
 
 from sos.base.errors import OutcomeUnknown
-from sos.base.features import LEVEL_BASE, LEVEL_RECOVERY_EPOCH
+from sos.base.features import LEVEL_BASE, LEVEL_SERVED_MIN
 from sos.base.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
@@ -41,7 +41,7 @@ _ENTRIES_AT_ONCE: Final = 2
 _ENTRIES_IN_FLIGHT_MAX: Final = 8
 _GATHER_S: Final = 0.005
 _RETRY_S: Final = 0.025
-_RAISE_FOR_RECOVERY: Final = encode_command(RaiseLevel(level=LEVEL_RECOVERY_EPOCH))
+_RAISE_FOR_MIGRATION: Final = encode_command(RaiseLevel(level=LEVEL_SERVED_MIN))
 
 Row = tuple[bytes, int, bytes]  # (request id, first index, command)
 
@@ -70,6 +70,7 @@ class Proposer:
         clock: Clock,
         slowdown: Slowdown,
         lowest_level: Callable[[], int] = lambda: LEVEL_BASE,
+        may_raise_to: Callable[[int], bool] = lambda _: False,
         awaits_level_reports: Callable[[], bool] = lambda: False,
         first_rows: Callable[[], Sequence[Row]] = tuple,
     ) -> None:
@@ -82,6 +83,7 @@ class Proposer:
         self._clock = clock
         self._slowdown = slowdown
         self._lowest_level = lowest_level
+        self._may_raise_to = may_raise_to
         self._may_hear_more = awaits_level_reports
         self._first_rows = first_rows
         self.level = LEVEL_BASE  # The highest level that this node has proposed.
@@ -145,7 +147,7 @@ class Proposer:
         is_recovering = self._raft.is_recovering
         now = self._clock.monotonic()
         for row in rows[:free_slots]:
-            if is_recovering and row[2] != _RAISE_FOR_RECOVERY:
+            if is_recovering and row[2] != _RAISE_FOR_MIGRATION:
                 origin.answer(row[0], Answer.NO_LEADER)
             elif self._may_propose(row[2]):
                 self._queue.append((row, origin, now))
@@ -168,7 +170,10 @@ class Proposer:
         A member cannot skip an entry, so any other command must stay out of the log.
         """
         level = command_level(command)
-        if level > LEVEL_BASE and level > self._lowest_level():
+        if command == _RAISE_FOR_MIGRATION:
+            if not self._may_raise_to(level):
+                return False
+        elif level > LEVEL_BASE and level > self._lowest_level():
             return False
         self.level = max(self.level, level)
         return True

@@ -66,7 +66,6 @@ class GatewayState:
             retention_start_ms_max=member.consensus.trusted_clock.retention_start_ms_max,
             other_domains=self._other_domains(),
             reported_level=member.peers.lowest_reported_level(members.nodes),
-            is_adopting_level=member.consensus.feature_gate.is_adopting(),
             tls=member.consensus.node_tls.local.credentials.state,
             policy=policy,
             is_provisioned=self._is_provisioned,

@@ -9,7 +9,6 @@ from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import RateLimitedLog
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.timing.level_adoption import await_first_level
 from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccountId
 from sos.catalog.schema.results import Rejection
@@ -38,8 +37,6 @@ class IssuerProvisioner:
     async def register(self, wanted: tuple[DeclaredIssuer, ...]) -> None:
         """Raises: Unavailable, OutcomeUnknown."""
         await self._change(partial(withdraw_others, wanted=wanted))
-        # The defaults of an issuer depend on the level.
-        await await_first_level(self._member.consensus.feature_gate.is_adopting)
         for issuer in wanted:
             try:
                 await self._change(partial(declare, wanted=issuer))

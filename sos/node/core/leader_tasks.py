@@ -42,8 +42,6 @@ class LeaderTasks:
     def __init__(self, member: LocalMember, *, clock: Clock, config: Config) -> None:
         self._member = member
         self._clock = clock
-        self._downgrade_window_s = config.test.downgrade_window_s
-        self._upgraded_at_s: float | None = None  # Since when all members have supported level 8.
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=config.test.orphan_age_s)
         self._hold_leases = HoldLeases(clock)
@@ -96,17 +94,11 @@ class LeaderTasks:
         member.membership.partitions.reset()
         for runner in self._runners:
             runner.reset()
-        self._upgraded_at_s = None
 
     def run(self, own_disk: DiskReport, time: ClusterTime | None) -> None:
         """Run the tasks that follow each full report, and update ``table``."""
         member = self._member
-        levels = (
-            self._record_recovery(),
-            member.consensus.feature_gate.level_to_adopt(),
-            self._level_for_part_counters(),
-        )
-        self._wanted_level = next(filter(None, levels), None)
+        self._wanted_level = self._record_recovery()
         member.membership.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
@@ -205,24 +197,6 @@ class LeaderTasks:
         if policy.is_placed and (nodes := changed_capacities(policy, view.members(), storage)):
             yield RecordCapacities(nodes=nodes)
 
-    def _level_for_part_counters(self) -> int | None:
-        """Return level 8 if an upgraded cluster has parts to count.
-
-        This rules out a downgrade, so it waits until the upgrade has been complete for a while.
-        Without unfinished uploads, all counters are exact at any level.
-        """
-        member = self._member
-        now_s = self._clock.monotonic()
-        if not member.consensus.feature_gate.can_count_parts():
-            self._upgraded_at_s = None
-        elif self._upgraded_at_s is None:
-            self._upgraded_at_s = now_s
-        elif now_s - self._upgraded_at_s >= self._downgrade_window_s:
-            with member.store.view() as view:
-                if view.has_uploads():
-                    return features.LEVEL_QUOTAS
-        return None
-
     def _transfer_if_disk_is_bad(self, own: DiskReport, views: list[MemberView]) -> None:
         """Transfer leadership if the local disk is slow, full or rolled back."""
         target = self._transfer_policy.choose(own, self._successors(views))
@@ -295,17 +269,17 @@ class LeaderTasks:
         """After `sos recover`, commit the list of survivors before any other member list.
 
         Return the feature level that must be committed first, if any. That level makes version ids
-        unique across epochs, and needs the support of every survivor. See docs/internals/raft.md.
+        unique across epochs. See docs/internals/raft.md.
         """
         raft = self._member.raft
         gate = self._member.consensus.feature_gate
         survivors = raft.list_to_record
         if survivors is None or gate.awaits_reports():
             return None
-        if gate.applied_level() < features.LEVEL_RECOVERY_EPOCH:
-            if gate.supported_level() >= features.LEVEL_RECOVERY_EPOCH:
-                return features.LEVEL_RECOVERY_EPOCH
-            log.warning("core.recovered.ids_may_repeat", why="a survivor runs an older release")
+        if gate.applied_level() < features.LEVEL_SERVED_MIN:
+            return (
+                features.LEVEL_SERVED_MIN if gate.may_raise_to(features.LEVEL_SERVED_MIN) else None
+            )
         nodes = [row.node for row in survivors.members]
         log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
         raft.propose(encode_members(survivors), lambda _: None)

@@ -52,9 +52,7 @@ def periodic_tasks(
 ) -> list[PeriodicTask]:
     """Return every periodic task of a member, apart from the Raft tick."""
     watchdog = GatewayWatchdog(os.getppid(), checks_max=round(config.test.stopped_reader_s))
-    level_log = _LevelLog(
-        member.consensus.feature_gate.applied_level, is_new=member.store.applied()[0] == 1
-    )
+    level_log = _LevelLog(member.consensus.feature_gate.applied_level)
 
     def housekeeping() -> None:
         _check_disk_space(member, gateway_state)
@@ -78,10 +76,8 @@ def periodic_tasks(
 class _LevelLog:
     """Logs each rise of the feature level, also if an S3 client, a mirror or a start caused it."""
 
-    def __init__(self, applied_level: Callable[[], int], *, is_new: bool) -> None:
-        """``is_new``: the catalog has only the formation record, so no older release has run it."""
+    def __init__(self, applied_level: Callable[[], int]) -> None:
         self._applied_level = applied_level
-        self._is_new = is_new
         self._level = applied_level()
 
     def check(self) -> None:
@@ -89,8 +85,6 @@ class _LevelLog:
             return
         previous = self._level
         self._level = self._applied_level()
-        if self._is_new and previous <= features.LEVEL_QUOTAS:
-            return  # A master key starts a catalog at this level.
         if release := last_release_lost(previous, self._level):
             log.warning(
                 "cluster.level.raised", previous=previous, to=self._level, rules_out=release

@@ -16,7 +16,6 @@ from sos.base.timing.slowdown import Slowdown
 from sos.base.values import value
 from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.codec import decode_formation, encode_command, has_long_report
-from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -243,7 +242,6 @@ def _build_consensus(
         store=store,
         peers=peers,
         connected=transport.connected,
-        is_new_cluster=given.is_new_cluster,
     )
     cluster_clock = ClusterClock(
         members=lambda: raft.members, clocks_ms=partial(_clocks_ms, node, clock, peers)
@@ -264,8 +262,9 @@ def _build_consensus(
         clock=clock,
         slowdown=given.slowdown,
         lowest_level=feature_gate.supported_level,
+        may_raise_to=feature_gate.may_raise_to,
         awaits_level_reports=feature_gate.awaits_reports,
-        first_rows=partial(_first_rows, feature_gate, trusted_clock, skips, raft, given.ids),
+        first_rows=partial(_first_rows, trusted_clock, skips, raft, given.ids),
     )
     core_proposals = CoreProposals(
         proposer,
@@ -318,22 +317,12 @@ def _clocks_ms(
 
 
 def _first_rows(
-    feature_gate: FeatureGate,
-    trusted_clock: TrustedClock,
-    skips: NumberSkips,
-    raft: RaftNode,
-    ids: IdSource,
+    trusted_clock: TrustedClock, skips: NumberSkips, raft: RaftNode, ids: IdSource
 ) -> list[Row]:
-    """Return the operations that the leader's next entry must begin with.
-
-    A new cluster adopts its level with its first write. If it were stopped before the next
-    periodic round, it would otherwise count as upgraded, and keep no trusted time.
-    """
-    level = feature_gate.level_to_adopt()
-    command = trusted_clock.record_for_entry() if level is None else RaiseLevel(level=level)
+    """Return the operations that the leader's next entry must begin with."""
     return [
         (ids.random_bytes(ID_BYTES), raft.applied_index, encode_command(first))
-        for first in (skips.command_for_entry(raft.term), command)
+        for first in (skips.command_for_entry(raft.term), trusted_clock.record_for_entry())
         if first is not None
     ]
 

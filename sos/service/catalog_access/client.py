@@ -15,7 +15,6 @@ from typing import Final
 
 from sos.base.errors import Corruption, CorruptRow, FatalStop, NodeUnavailable, Unavailable
 from sos.base.failpoints import hit
-from sos.base.features import LEVEL
 from sos.base.limits import READ_BARRIER_S_MAX
 from sos.base.timing.clock import Clock
 from sos.catalog.integrity.row_repair import inline_body_error
@@ -113,11 +112,6 @@ class CatalogClient:
     def dating_clock(self, clock: Clock) -> Clock:
         """Return a clock like ``clock`` that is never behind the store's trusted time."""
         return DatingClock(clock, lambda: self.link.state.trusted_offset_ms)
-
-    def is_adopting_level(self) -> bool:
-        """Return whether this is a new cluster whose feature level is about to rise."""
-        # The core's state can trail the catalog by half a second.
-        return self.link.state.is_adopting_level and self.peek(View.level) < LEVEL
 
     async def propose(self, command: Command) -> Result:
         """Commit a command of the node's own. Raises: Unavailable, OutcomeUnknown."""

@@ -200,6 +200,7 @@ def _report_as_old(old: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
             report(reporter)
 
     monkeypatch.setattr(Reporter, "report", report_as_old)
+    monkeypatch.setattr("sos.cluster.bootstrap.formation_record.LEVEL", features.LEVEL_BASE)
 
 
 @pytest.mark.parametrize("node", ["n1", "n2", "n3"])
@@ -298,4 +299,4 @@ def test_old_node_excluded_by_a_recovery_does_not_hold_back_the_level(mixed: Run
     cluster.machines[survivor.name] = survivor
     mixed.until(lambda: survivor.member is not None and not survivor.member.raft.is_recovering)
 
-    assert survivor.member.consensus.feature_gate.applied_level() == features.LEVEL_RECOVERY_EPOCH
+    assert survivor.member.consensus.feature_gate.applied_level() == features.LEVEL_SERVED_MIN

@@ -12,14 +12,12 @@ import pytest
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import OutcomeUnknown, Unavailable
-from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.base.limits import MIB
 from sos.blob.erasure.codec import Coder
 from sos.blob.retained_body import RetainedBody
-from sos.catalog.schema.commands import PutObject, RaiseLevel
+from sos.catalog.schema.commands import PutObject
 from sos.catalog.schema.model import Stored
 from sos.catalog.schema.replicas.erasure import SetBucketErasure, SetErasureAge
-from sos.cluster.requests.feature_gate import FeatureGate
 from sos.service.catalog_access.session import CatalogSession
 from sos.service.ingest.messages import NewVersion
 from sos.service.objects.bodies import StagedBlob
@@ -378,23 +376,6 @@ def test_upload_is_not_encoded_before_the_age_that_the_operator_has_set(cluster)
     cluster.world.run_for(1.0)
 
     assert Upload(cluster).stored().is_replicated
-
-
-def test_upload_is_not_encoded_below_the_feature_level(monkeypatch):
-    """P39: an upload neither uses the level nor raises it."""
-    newest, former = FeatureGate.level_to_adopt, LEVEL_ENCODED_BODIES - 1
-
-    def level_to_adopt(gate):
-        return former if newest(gate) and gate.applied_level() < former else None
-
-    monkeypatch.setattr(FeatureGate, "level_to_adopt", level_to_adopt)
-    with started() as cluster:
-        assert (Upload(cluster).stored().scheme, cluster.watch.level) == (None, former)
-
-        cluster.propose(RaiseLevel(level=LEVEL_ENCODED_BODIES))
-        cluster.world.run_for(1.0)
-
-        assert Upload(cluster).stored().scheme == SCHEME
 
 
 def test_upload_with_wrong_parity_is_stored_as_replicas(cluster, monkeypatch):

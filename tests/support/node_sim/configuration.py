@@ -19,7 +19,7 @@ the replay command and its line in the summary follow from that field.
   removable, and all nodes must then restart and read.
 - ``--threads on``: The journal and apply mostly use threads, whose calls take random times. With
   ``--crashes on``, disks also hang.
-- ``--checkpoints on``: Fast disks use catalog checkpoints too, once the newest level is active.
+- ``--checkpoints on``: Fast disks use catalog checkpoints too.
 - ``--outage hung``: At the end, any number of disks hang, and an operator acts on the reports. The
   other outages are ``emptied``, ``asleep``, ``clocks`` and ``mixed``. See ``outages.py``.
 - ``--nodes 1``: A single node, which no seed draws by itself.
@@ -63,15 +63,15 @@ class Configuration:
     transactions: bool = _choice("bank transfers", {False: 3, True: 1})
     feed: bool = _choice("consumers of the change feeds", {False: 2, True: 1})
     identities: bool = _choice(
-        "users and sessions whose access changes, once the newest level is active",
+        "users and sessions whose access changes",
         {False: 4, True: 1},
     )
     snapshots: bool = _choice(
-        "bucket snapshots, forks and rollbacks, once the newest level is active",
+        "bucket snapshots, forks and rollbacks",
         {False: 3, True: 1},
     )
     level: str = _choice(
-        "the newest feature level, or the level without a holder index, raised mid-run or kept",
+        "the newest feature level, or that of the last release, raised mid-run or kept",
         {"newest": 3, "raised": 2, "kept": 1},
     )
     load: str = _choice("the rate of requests", {"medium": 3, "light": 120, "heavy": 1})
@@ -115,8 +115,6 @@ class Configuration:
             return "a single replica must not be destroyed"
         if self.scheme and self.scheme.total > self.nodes:
             return "there are more fragments than nodes"
-        if self.scheme and self.level == "kept":
-            return "erasure coding needs the newest level"
         if self.arrival and not self.scheme:
             return "encoding on arrival needs a scheme"
         if self.rotation and not self.encryption:

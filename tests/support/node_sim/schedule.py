@@ -30,8 +30,8 @@ from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.placement import SetAwayTime
 from sos.catalog.schema.results import Done, Transacted
 from sos.catalog.store.writing import wrapped_keys
+from sos.cluster.bootstrap import formation_record
 from sos.cluster.peers.state import REPORT_S
-from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.time import ticker
 from sos.node.gateway_wiring import leader_jobs
 from sos.service.services import Services
@@ -284,11 +284,6 @@ def _draw_hang(seed: int, chosen: Configuration) -> list[Fault]:
 @contextmanager
 def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
     """Change the values for which the product has no setting."""
-    newest = FeatureGate.level_to_adopt
-
-    def former(gate: FeatureGate) -> int | None:
-        level = min(newest(gate) or 0, features.LEVEL_TRANSACTIONS)
-        return level if level > gate.applied_level() else None
 
     def with_short_age(view):
         return replace(placement_policy(view), erasure_after_s=ERASURE_AFTER_S)
@@ -297,7 +292,7 @@ def _adjusting_constants(chosen: Configuration) -> Iterator[None]:
     if chosen.timers == "short":
         changes += [(ticker, "_TICK_S", 0.1), (collector, "_SWEEP_PERIODS", 1)]
     if chosen.level != "newest":
-        changes.append((FeatureGate, "level_to_adopt", former))
+        changes.append((formation_record, "LEVEL", features.LEVEL_SERVED_MIN))
     if chosen.arrival:  # To set `erasure-after` would turn encoding on arrival off.
         changes.append((blob_ages, "placement_policy", with_short_age))
     if chosen.lifecycle:
@@ -381,10 +376,9 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
         cluster.set_replicas(chosen.replica_count)
     _put_cold_objects(cluster, load.cold_objects)
     cluster.set_replicas(chosen.replica_count)
-    if chosen.level == "newest":
-        cluster.erasure = chosen.scheme
-        if chosen.arrival:
-            _await_encoding_on_arrival(cluster, load.cold_objects - 1)
+    cluster.erasure = chosen.scheme
+    if chosen.arrival:
+        _await_encoding_on_arrival(cluster, load.cold_objects - 1)
     bank = Bank(world, is_encrypted=chosen.encryption)
     if chosen.transactions:
         _make(cluster, bank.open)
@@ -416,10 +410,10 @@ def _start_load(cluster: PlacedCluster, *, is_calm: bool) -> tuple[Clients, list
 
 
 def _put_cold_objects(cluster: PlacedCluster, count: int) -> None:
-    """Write the cold objects. The first is exempt from erasure coding, if the level allows it."""
+    """Write the cold objects. The first is exempt from erasure coding."""
     chosen = cluster.configuration
     for number in range(count):
-        if chosen.scheme and chosen.level == "newest" and number <= 1:
+        if chosen.scheme and number <= 1:
             _make(cluster, partial(_propose, SetBucketErasure(bucket=COLD, is_exempt=number == 0)))
         _make(cluster, partial(put_cold, number))
 

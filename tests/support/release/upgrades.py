@@ -104,5 +104,7 @@ def site(directory, release=None, count=1):
     """Start a cluster whose last node runs ``release``."""
     with Cluster(directory, count=count) as cluster:
         cluster.nodes[-1].program = release or cluster.nodes[-1].program
+        if release:
+            cluster.let_create(cluster.nodes[-1])
         cluster.start()
         yield cluster

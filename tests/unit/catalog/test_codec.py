@@ -111,6 +111,9 @@ def test_entry_members_and_formation_bytes_are_pinned() -> None:
     assert decode_member_list(bytes.fromhex(golden["members_epoch"])) == (epoch, members)
     assert encode_formation(formation()).hex() == golden["formation"]
     assert decode_formation(bytes.fromhex(golden["formation"])) == formation()
+    with_level = "94010316" + golden["formation"]
+    assert encode_formation(replace(formation(), level=22)).hex() == with_level
+    assert decode_formation(bytes.fromhex(with_level)) == replace(formation(), level=22)
 
 
 def test_rejection_numbers_are_pinned() -> None:

@@ -45,9 +45,6 @@ class LocalIam:
             await self.directory.run(OPERATOR, self.overtaking.pop())
         return self.apply(command)
 
-    def is_adopting_level(self):
-        return False
-
     def apply(self, command):
         return run(self.store, self.log, command)[0]
 

@@ -279,6 +279,8 @@ class Batch:
             self._handlers[SetMasterKeys](SetMasterKeys(adopted))
         self._rows.set_members(())
         self._set_members(1, record.members)
+        if record.level > self._rows.feature_level:
+            self._raise_level(record.level, 1)
         self._advance_chain(1, 0)
 
     def _set_members(self, index: int, members: tuple[Member, ...], *, epoch: int = 0) -> None:
