@@ -83,7 +83,7 @@ class CodeFlow:
             "scope": " ".join(scopes),
             "state": attempt.state,
             "nonce": attempt.nonce,
-            "code_challenge": base64.urlsafe_b64encode(challenge).decode().rstrip("="),
+            "code_challenge": base64.urlsafe_b64encode(challenge, padded=False).decode(),
             "code_challenge_method": "S256",
         }
         return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)

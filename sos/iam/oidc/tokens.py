@@ -180,7 +180,7 @@ def identity_for(token: UnverifiedToken, issuer: Issuer, audiences: Collection[s
 
 def _decode[Document](part: str, kind: type[Document], name: str) -> Document:
     try:
-        return msgspec.json.decode(base64.urlsafe_b64decode(part + "=="), type=kind)
+        return msgspec.json.decode(base64.urlsafe_b64decode(part), type=kind)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise TokenRefused(f"The token's {name} is not valid: {error}.") from error
 

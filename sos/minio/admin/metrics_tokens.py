@@ -86,5 +86,5 @@ class MetricsTokens:
 
 def _is_signed_with(token: UnverifiedToken, secret_key: str) -> bool:
     signed, _, signature = token.text.encode().rpartition(b".")
-    expected = urlsafe_b64encode(hmac.digest(secret_key.encode(), signed, "sha512")).rstrip(b"=")
+    expected = urlsafe_b64encode(hmac.digest(secret_key.encode(), signed, "sha512"), padded=False)
     return hmac.compare_digest(signature, expected) and bool(secret_key)

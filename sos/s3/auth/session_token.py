@@ -96,7 +96,7 @@ def decode_token(token: str) -> bytes | None:
     """Return the bytes of ``token``, or None if no seal could have produced it."""
     if len(token) > TOKEN_CHARS_MAX or len(token) % 4 == 1 or not _BASE64.fullmatch(token):
         return None
-    sealed = base64.urlsafe_b64decode(token + "==")
+    sealed = base64.urlsafe_b64decode(token)
     is_known = sealed.startswith((_FORMAT, _RESTRICTED_FORMAT))
     return sealed if is_known and _encode(sealed) == token else None
 
@@ -113,7 +113,7 @@ def open_token(sealed: bytes, access_key: str, seal: bytes) -> tuple[SessionClai
 
 
 def _encode(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+    return base64.urlsafe_b64encode(data, padded=False).decode()
 
 
 def _cipher(seal: bytes) -> AESSIV:

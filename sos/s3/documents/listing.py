@@ -155,7 +155,7 @@ def list_position(secret: bytes, *, token: str | None, start_after: str | None) 
 
 def _seal(secret: bytes, domain: bytes, last: str) -> str:
     body = _TOKEN_VERSION + last.encode()
-    return urlsafe_b64encode(_mac(secret, domain, body) + body).decode().rstrip("=")
+    return urlsafe_b64encode(_mac(secret, domain, body) + body, padded=False).decode()
 
 
 def _open(secret: bytes, domain: bytes, token: str) -> bytes:
@@ -175,7 +175,7 @@ def _decode_token(token: str) -> bytes:
     if _TOKEN.fullmatch(token) is None:
         raise _incorrect_token(token)
     try:
-        return urlsafe_b64decode(token + "=" * (-len(token) % 4))
+        return urlsafe_b64decode(token)
     except (binascii.Error, ValueError) as error:
         raise _incorrect_token(token) from error
 

@@ -334,4 +334,4 @@ def _service_account(key: _Credentials) -> ServiceAccount:
 
 def _decode_claim(text: str) -> dict[str, Any]:
     """Decode JSON from either alphabet of Base64, with or without padding."""
-    return msgspec.json.decode(base64.urlsafe_b64decode(text + "=="), type=dict[str, Any])
+    return msgspec.json.decode(base64.urlsafe_b64decode(text), type=dict[str, Any])
