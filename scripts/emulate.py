@@ -9,8 +9,8 @@ QEMU. conda-forge's Python and the locked packages, with boto3 and pytest, go in
 Under Wine, drive Z: is this machine's root directory, and drive C: is deleted after each run.
 
 Wine is not NTFS, and QEMU does not reorder memory accesses as an ARM processor does. Wine runs
-Python 3.14, which is older than SOS requires. pip ignores that requirement there, and Python runs
-in UTF-8 mode, as 3.15 does by default.
+Python 3.14, which is older than SOS requires. It gets a backported copy of the package. pip
+ignores the requirement there, and Python runs in UTF-8 mode, as 3.15 does by default.
 """
 
 import argparse
@@ -28,6 +28,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from _backport import backport
 from _environment import (
     LOCKS,
     ROOT,
@@ -52,7 +53,7 @@ _LOCK_ENTRY = re.compile(
 # The versions that win-64.txt and linux-aarch64.txt pin.
 WINDOWS_PYTHON = "3.14"
 _ARM64_PYTHON = "3.15"
-# Remove these variables when Wine runs the Python that SOS requires.
+# Remove these variables and ``backport`` when Wine runs the Python that SOS requires.
 _AS_REQUIRED_PYTHON = {"PIP_IGNORE_REQUIRES_PYTHON": "1", "PYTHONUTF8": "1"}
 _WINDOWS_MARKERS = {"sys_platform": "win32", "platform_system": "Windows", "os_name": "nt"}
 _ARM64_TAGS = ("manylinux2014_aarch64", *(f"manylinux_2_{n}_aarch64" for n in range(17, 37)))
@@ -243,9 +244,10 @@ def arm64() -> Iterator[System]:
 SYSTEMS = {"windows": windows, "arm64": arm64}
 
 
-def _run_checkout(system: System, arguments: list[str]) -> int:
-    command = system.command(system.python, *arguments)
-    environment = system.environment | {"PYTHONPATH": system.path(ROOT)}
+def _run_package(system: System, parent: Path, arguments: list[str]) -> int:
+    """Run Python with the package in ``parent``, even if the working directory has another."""
+    command = system.command(system.python, "-P", *arguments)
+    environment = system.environment | {"PYTHONPATH": system.path(parent)}
     signal.signal(signal.SIGINT, lambda *_: None)  # The terminal sends Ctrl-C to the child too.
     # Python under Wine cannot use a redirection to or from a file, so `cat` relays those.
     relays = {0: "< <(cat)", 1: "> >(cat)", 2: "2> >(cat >&2)"}
@@ -263,8 +265,11 @@ def main() -> int:
     arguments = parser.parse_args()
     run_inside("dev")
     try:
-        with SYSTEMS[arguments.system]() as system:
-            return _run_checkout(system, arguments.arguments)
+        with SYSTEMS[arguments.system]() as system, tempfile.TemporaryDirectory() as parent:
+            package = shutil.copytree(ROOT / "sos", Path(parent, "sos"))
+            if arguments.system == "windows":
+                backport(package)
+            return _run_package(system, Path(parent), arguments.arguments)
     except (NotInstalled, Unsupported) as error:
         fail(str(error))
     except KeyboardInterrupt:

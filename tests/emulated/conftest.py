@@ -18,7 +18,17 @@ def linux():
 
 @pytest.fixture(scope="session")
 def wheel(linux, tmp_path_factory):
+    return _build_wheel(linux, copy_checkout(tmp_path_factory.mktemp("source")))
+
+
+@pytest.fixture(scope="session")
+def backported_wheel(linux, tmp_path_factory):
     source = copy_checkout(tmp_path_factory.mktemp("source"))
+    emulate.backport(source / "sos")
+    return _build_wheel(linux, source)
+
+
+def _build_wheel(linux, source):
     linux.run(linux.python, "-m", "build", "--wheel", "--no-isolation", "--quiet", source)
     [built] = source.glob("dist/*.whl")
     return built

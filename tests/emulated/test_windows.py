@@ -67,13 +67,13 @@ def wine(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def windows(wine, wheel):
+def windows(wine, backported_wheel):
     """A virtual environment, in which Windows' pip has resolved the wheel's dependencies."""
     venv = wine.directory / "venv"
     python = venv / "Scripts" / "python.exe"
     wine.run(wine.python, "-m", "venv", "--without-pip", venv)
     pip = (wine.python, "-m", "pip", "--python", python, "--quiet")
-    wine.run(*pip, "install", f"{wine.system.path(wheel)}[testing]", "pytest")
+    wine.run(*pip, "install", f"{wine.system.path(backported_wheel)}[testing]", "pytest")
     return replace(wine, python=python, program=(python.with_name("sos.exe"),))
 
 
@@ -321,7 +321,8 @@ def test_directory_moves_between_the_systems(windows, linux, folder, creator):
 
 
 def accept_python_of_wine(checkout):
-    """Lower the version that the scripts of this copy require. See scripts/emulate.py."""
+    """Backport this copy, and lower the version that its scripts require."""
+    emulate.backport(checkout / "sos")
     file = checkout / "scripts" / "_environment.py"
     version = tuple(map(int, emulate.WINDOWS_PYTHON.split(".")))
     text, found = re.subn(r"(?<=sys.version_info < )\(.*\)", str(version), file.read_text())
