@@ -6,13 +6,15 @@ parse. On a running node, that data can be a write in progress.
 """
 
 import argparse
-import dataclasses
 import json
 import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import asdict
 
 from sos.base.packing import PackingError
 from sos.catalog.schema.codec import decode_command, decode_entry, decode_members
@@ -47,8 +49,8 @@ def plain(value: object, name: str = "") -> object:
     if isinstance(value, bytes):
         is_shown = name not in BODY_FIELDS and len(value) <= BYTES_SHOWN
         return value.hex() if is_shown else f"{len(value)} bytes"
-    if dataclasses.is_dataclass(value):
-        return {f.name: plain(getattr(value, f.name), f.name) for f in dataclasses.fields(value)}
+    if isinstance(value, Struct):
+        return {name: plain(field, name) for name, field in asdict(value).items()}
     if isinstance(value, Enum):
         return value.name
     if isinstance(value, list | tuple):

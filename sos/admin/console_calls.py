@@ -7,7 +7,6 @@ decides what a user may see of their answers.
 import hmac
 import json
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict
 from typing import Final
 
 import msgspec
@@ -53,7 +52,8 @@ async def _is_root(stores: Stores, access_key: str, secret_key: str) -> JsonObje
 
 
 async def _profile(stores: Stores, **login: str) -> JsonObject:
-    return asdict((await stores.logins()).profile(**login))
+    profile: JsonObject = msgspec.to_builtins((await stores.logins()).profile(**login))
+    return profile
 
 
 async def _denials(stores: Stores, asked: object, **login: str) -> JsonObject:
@@ -73,11 +73,12 @@ async def _client(stores: Stores, provider_id: str) -> JsonObject:
 async def _sign_in(stores: Stores, **fields: object) -> JsonObject:
     logins = await stores.logins()
     person = msgspec.convert(fields, Person)
-    return asdict(await logins.sign_in(await stores.identities(), person))
+    login: JsonObject = msgspec.to_builtins(await logins.sign_in(await stores.identities(), person))
+    return login
 
 
 async def _buckets(stores: Stores, after: str) -> JsonObject:
-    return {"buckets": [asdict(row) for row in await stores.buckets.list_buckets(after=after)]}
+    return {"buckets": msgspec.to_builtins(await stores.buckets.list_buckets(after=after))}
 
 
 async def _granted_buckets(stores: Stores, **login: str) -> JsonObject:
@@ -86,7 +87,7 @@ async def _granted_buckets(stores: Stores, **login: str) -> JsonObject:
 
 async def _bucket(stores: Stores, name: str) -> JsonObject:
     row = await stores.buckets.describe(name)
-    return {**asdict(row), "has_master_key": stores.buckets.has_master_key()}
+    return {**msgspec.to_builtins(row), "has_master_key": stores.buckets.has_master_key()}
 
 
 async def _usage(stores: Stores, usage_range: UsageRange) -> JsonObject:

@@ -2,7 +2,6 @@
 
 import ssl
 from collections.abc import Callable, Mapping
-from dataclasses import field
 from typing import Final
 
 from sos.base.values import value
@@ -27,19 +26,32 @@ class AdminEndpoint(Address):
     """
 
     tls: ssl.SSLContext | None = None
-    token: str = field(default="", repr=False)
-    secrets: tuple[str, ...] = field(default=(), repr=False)  # a root secret or a cluster key
+    token: str = ""
+    secrets: tuple[str, ...] = ()  # a root secret or a cluster key
     # For a secret that is not root's, the headers that name its access key.
-    signers: Mapping[str, dict[str, str]] = field(default_factory=dict, repr=False, compare=False)
-    signer_origin: str = field(default=KEY_VARIABLES, repr=False, compare=False)  # for messages
-    is_profile_flag: bool = field(default=False, repr=False, compare=False)  # for messages
+    signers: Mapping[str, dict[str, str]] = {}
+    signer_origin: str = KEY_VARIABLES  # for messages
+    is_profile_flag: bool = False  # for messages
     # Returns one more secret to try after ``secrets``, or raises StartRefused. That secret may be
     # temporary, so its current value also replaces any secret of ``signers`` in a request.
-    last_secret: Callable[[], str] | None = field(default=None, repr=False, compare=False)
+    last_secret: Callable[[], str] | None = None
     # Clients call this with their method and timeout before they connect. It raises AdminRefused if
     # the wrong cluster answers, and AdminUnreachable if none does.
-    check: Callable[[str, float], None] | None = field(default=None, repr=False, compare=False)
-    advice: str = field(default="", repr=False, compare=False)  # What to do if nothing answers.
+    check: Callable[[str, float], None] | None = None
+    advice: str = ""  # What to do if nothing answers.
+
+    def __repr__(self) -> str:
+        return f"AdminEndpoint({self.url})"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, AdminEndpoint) and self._identity() == other._identity()
+
+    def __hash__(self) -> int:
+        return hash(self._identity())
+
+    def _identity(self) -> tuple[object, ...]:
+        """The address and the credentials, without the callbacks and the texts for messages."""
+        return self.host, self.port, self.tls, self.token, self.secrets
 
     @classmethod
     def of(cls, address: Address) -> AdminEndpoint:

@@ -1,8 +1,10 @@
 """Turns the annotated fields of ``sos.config.model`` into a table of settings. Pure."""
 
 from collections.abc import Iterator
-from dataclasses import MISSING, fields, is_dataclass
 from typing import Any, get_args
+
+from msgspec import NODEFAULT, Struct
+from msgspec.structs import fields
 
 from sos.base.values import value
 from sos.config.parsers import Format
@@ -61,13 +63,12 @@ class Setting:
 def declared_settings(config_class: type[Any]) -> Iterator[Setting]:
     """The settings of every section of ``config_class``, in the order of their declaration."""
     for section in fields(config_class):
-        if not is_dataclass(section.type):
+        if not (isinstance(section.type, type) and issubclass(section.type, Struct)):
             continue
         for field in fields(section.type):
             for option in get_args(field.type):
                 if isinstance(option, Option):
-                    assert not (option.is_secret and field.repr), f"repr would show {field.name}"
-                    default = None if field.default is MISSING else field.default
+                    default = None if field.default is NODEFAULT else field.default
                     yield Setting(
                         section=section.name, name=field.name, option=option, default=default
                     )

@@ -5,12 +5,12 @@ import enum
 import hashlib
 import re
 from collections.abc import Awaitable, Callable
-from dataclasses import asdict
 from functools import partial
 from importlib import resources
 from typing import Final, NamedTuple
 
 from aiohttp import HttpVersion10, web
+from msgspec.structs import asdict
 
 from sos import __version__
 from sos.base.reporting.telemetry import log

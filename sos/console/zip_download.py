@@ -9,7 +9,7 @@ import secrets
 import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
 from typing import Annotated, Final, Literal
 from urllib.parse import unquote_plus
@@ -17,6 +17,7 @@ from urllib.parse import unquote_plus
 import aiohttp
 import msgspec
 from aiohttp import web
+from msgspec.structs import asdict
 
 from sos.base.limits import MIB
 from sos.base.timing.clock import Clock

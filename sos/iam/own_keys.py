@@ -5,7 +5,7 @@ MinIO mode it needs none, as with ``mc admin accesskey``. A Deny of either API's
 A person from an issuer has no stored keys, and gets temporary credentials instead.
 """
 
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from typing import Any, Final
 
 from sos.iam.actions import ACTIONS
@@ -93,7 +93,7 @@ def _no_keys(_scope: Scope, *, paging: Paging, **_arguments: object) -> Page[str
 
 
 def _own_action(action: Action, actor: SignedCaller, minio_compat: bool) -> Action:
-    declared = {field.name: getattr(action, field.name) for field in fields(Action)}
+    declared = {name: getattr(action, name) for name in Action.__struct_fields__}
     session = actor.caller.session
     if session is not None and session.kind is SessionKind.SIGN_IN:
         declared["function"] = issue_credentials if action.name == "IssueAccessKey" else _no_keys

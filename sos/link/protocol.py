@@ -6,7 +6,7 @@ the connection.
 
 import struct
 from collections.abc import Iterator
-from dataclasses import field, fields
+from dataclasses import field
 from enum import IntEnum
 from functools import reduce
 from operator import or_
@@ -86,7 +86,7 @@ class MemberState(Member):
 
     @classmethod
     def of(cls, member: Member, is_reachable: bool) -> MemberState:
-        values = {field.name: getattr(member, field.name) for field in fields(Member)}
+        values = {name: getattr(member, name) for name in Member.__struct_fields__}
         return cls(**values, is_reachable=is_reachable)
 
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import aclosing
-from dataclasses import fields, replace
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -142,7 +142,7 @@ class Comparer:
 
 
 def _describe_difference(original: Facts, copy: Facts) -> str:
-    names = (field.name for field in fields(Facts))
+    names = Facts.__struct_fields__
     differing = [name for name in names if getattr(original, name) != getattr(copy, name)]
     return f"differs in {', '.join(differing)}" if differing else ""
 

@@ -1,16 +1,18 @@
 """``Since`` gives a new field, enum member or class its feature level. Pure.
 
-    label: Annotated[str, Since(LEVEL_LABELS)] = ""    # A field of a dataclass or a named tuple.
+    label: Annotated[str, Since(LEVEL_LABELS)] = ""    # A field of a struct or a named tuple.
     LOGGING = 14, Since(LEVEL_LOGGING)                 # A member of a ``StoredEnum``.
     @Since(LEVEL_LIMITS)                               # A command, or a new member of a union.
 
 ``later_fields`` derives the bytes and the level of every value from these declarations.
 """
 
-import dataclasses
 from enum import Enum
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final, get_type_hints
+
+from msgspec import NODEFAULT, Struct, StructMeta
+from msgspec.structs import fields
 
 from sos.base import features
 
@@ -20,8 +22,7 @@ FROZEN_LEVEL: Final = features.LEVEL_TEAMS
 _CLASS_LEVELS: Final[dict[type, int]] = {}
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Since:
+class Since(Struct, frozen=True):
     """The first feature level whose nodes know a field, an enum member or a class."""
 
     level: int
@@ -59,8 +60,8 @@ def class_level(cls: type) -> int:
 
 
 def is_record_type(annotation: object) -> bool:
-    """Return whether ``annotation`` is a dataclass or a named tuple."""
-    return dataclasses.is_dataclass(annotation) or hasattr(annotation, "_fields")
+    """Return whether ``annotation`` is a struct or a named tuple."""
+    return isinstance(annotation, StructMeta) or hasattr(annotation, "_fields")
 
 
 @cache
@@ -82,11 +83,8 @@ def field_levels(cls: type) -> dict[str, int]:
     return levels
 
 
-def field_defaults(cls: Any) -> dict[str, object]:  # noqa: ANN401 - a dataclass or a named tuple
+def field_defaults(cls: Any) -> dict[str, object]:  # noqa: ANN401 - a struct or a named tuple
     """Return the default of each field that has one."""
-    if not dataclasses.is_dataclass(cls):
+    if hasattr(cls, "_field_defaults"):
         return dict(cls._field_defaults)
-    declared = dataclasses.fields(cls)
-    return {
-        field.name: field.default for field in declared if field.default is not dataclasses.MISSING
-    }
+    return {field.name: field.default for field in fields(cls) if field.default is not NODEFAULT}

@@ -2,7 +2,7 @@
 
 import enum
 import json
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from typing import Annotated, Final
 
 import msgspec
@@ -53,7 +53,6 @@ class Audit:
     """What the audit log records for a route. The listed fields must never hold a secret."""
 
     action: str
-    _: KW_ONLY
     arguments: tuple[str, ...] = ()  # fields of the request body
     result: tuple[str, ...] = ()  # fields of the response body
     is_polled: bool = False  # clients repeat the request, so identical lines are logged once
@@ -67,14 +66,13 @@ class Operation[Body, Reply]:
 
     method: str
     path: str
-    _: KW_ONLY
     body: type[Body]  # The node calls its method ``check``, if it has one.
     reply: type[Reply]  # A field that an older node omits needs a default.
+    audit: Audit
     errors: tuple[Code, ...] = ()  # besides ``COMMON_CODES``
     needs: Admin | None = None  # without an action, no policy opens the route
     resource: OnBuckets | None = None  # None for the cluster as a whole
     auth: AuthPolicy = DEFAULT_AUTH
-    audit: Audit
     always_sends: tuple[str, ...] = ()  # fields whose default belongs in the audit log
 
     def encode(self, body: Body, signer_secret: str) -> JsonObject:

@@ -1,6 +1,6 @@
 """The routes that manage the buckets of every account."""
 
-from dataclasses import asdict
+from msgspec.structs import asdict
 
 from sos.admin.operations import buckets as ops
 from sos.admin.operations.declaration import Page

@@ -1,11 +1,10 @@
 """The routes that manage access keys and accounts."""
 
 import re
-from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import Final, cast
 
-from msgspec import UNSET
+from msgspec import UNSET, to_builtins
 
 from sos.admin.messages import ROOT_ACCOUNT, OperationFailed
 from sos.admin.operations import keys as ops
@@ -38,7 +37,7 @@ def _pair_document(pair: KeyPair) -> ops.KeyReply:
 
 def _key_document(row: KeyRow) -> ops.KeyReply:
     """Return a key in the released JSON format, which omits the root account and no expiry."""
-    document = asdict(row)
+    document = to_builtins(row)
     del document["objects_only"], document["expires_ms"], document["is_expired"]
     document |= document.pop("managed") or {}
     if created_ms := document.pop("created_ms"):

@@ -24,9 +24,10 @@ level that is higher than the value needs.
 All of this is derived at import. A type that contains no ``Since`` keeps its base codec unwrapped.
 """
 
-import dataclasses
+import copy
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from enum import Enum
 from functools import cache
 from types import UnionType
@@ -189,7 +190,7 @@ def document_level(document: bytes) -> int:
 
 
 # --- shapes ---------------------------------------------------------------------------------------
-@dataclasses.dataclass(slots=True, kw_only=True)
+@dataclass(slots=True, kw_only=True)
 class _Search:
     """The state of one walk over a value."""
 
@@ -312,7 +313,7 @@ class _Field(NamedTuple):
 
 
 class _RecordShape:
-    """The shape of a dataclass or a named tuple."""
+    """The shape of a struct or a named tuple."""
 
     def __init__(self, cls: type) -> None:
         self._level = class_level(cls)
@@ -365,6 +366,4 @@ class _RecordShape:
             if maps and shape is not None:
                 field = shape.insert(field, maps[0])
             changes[name] = field
-        if isinstance(value, tuple):
-            return value._replace(**changes)  # type: ignore[attr-defined]
-        return dataclasses.replace(value, **changes)
+        return copy.replace(value, **changes)

@@ -99,7 +99,7 @@ class Layout:
 
     def __init__(
         self,
-        cls: Any,  # noqa: ANN401 - a dataclass or a named tuple
+        cls: Any,  # noqa: ANN401 - a struct or a named tuple
         text: str | Iterator[str] | None = None,
         computed: Mapping[str, Computed] | None = None,
         since: int = 1,

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 from msgspec import structs
+from msgspec.structs import asdict
 
 from sos.admin.client import AdminRefused, decode, for_terminal
 from sos.admin.operations.mirrors import (
@@ -306,7 +307,7 @@ def verify(client: MirrorClient, deep: bool, timeout_s: int) -> None:
     lines = [line for report in reports for line in report.lines()]
     if not any(report.error or report.behind for report in reports):
         client.catch_up(min(timeout_s, _REFRESH_S_MAX))  # For the source's present settings.
-    verified = [checked(vars(report).copy(), MirrorRow) for report in reports]
+    verified = [checked(asdict(report), MirrorRow) for report in reports]
     _add_differences(verified, client.protection())
     if changing := sum(report.changing for report in reports):
         warn(f"{changing:,} key(s) were not verified: stop their writers, and verify again")

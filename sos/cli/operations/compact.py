@@ -3,11 +3,12 @@
 import json
 import secrets
 import time
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from math import inf
 from typing import Final
 
 import click
+from msgspec.structs import asdict
 
 from sos.admin.client import RESPONSE_S_MAX, AdminRefused, AdminUnreachable, for_terminal
 from sos.admin.operations.compaction import (

@@ -3,11 +3,11 @@
 import json
 from collections.abc import Iterable
 from contextlib import AsyncExitStack
-from dataclasses import asdict
 from functools import partial
 from typing import Any
 
 import click
+from msgspec.structs import asdict
 
 from sos.base.names.snapshot_names import history_note
 from sos.base.reporting.log_text import printable

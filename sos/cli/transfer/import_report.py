@@ -2,9 +2,9 @@
 
 import json
 from collections.abc import Mapping
-from dataclasses import asdict, fields
 
 import click
+from msgspec.structs import asdict
 
 from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes, format_count
@@ -13,7 +13,7 @@ from sos.tools.movers.importer.report import ComparisonCounts, Counts, Problem, 
 
 
 def _totals[C: Counts | ComparisonCounts](kind: type[C], buckets: Mapping[str, C]) -> C:
-    names = [field.name for field in fields(kind)]
+    names = kind.__struct_fields__
     sums = {name: sum(getattr(row, name) for row in buckets.values()) for name in names}
     return kind(**sums)
 

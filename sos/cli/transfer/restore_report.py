@@ -2,10 +2,10 @@
 
 import json
 from collections.abc import Iterator
-from dataclasses import asdict
 from typing import IO, Any
 
 import click
+from msgspec.structs import asdict
 
 from sos.base.errors import SosError
 from sos.base.features import LEVEL_SNAPSHOTS

@@ -7,8 +7,10 @@ import secrets
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import to_builtins
 
 from sos.base.errors import StartRefused
 from sos.cli.target.directories import DEMO_STATE_FILE
@@ -130,7 +132,9 @@ def _load_or_create_state(count: int, directory: str) -> _SavedState:
         )
     if not state.master_key:
         state = replace(state, master_key=secrets.token_hex(32))
-        write_file(SystemDisk(), directory, DEMO_STATE_FILE, json.dumps(asdict(state)).encode())
+        write_file(
+            SystemDisk(), directory, DEMO_STATE_FILE, json.dumps(to_builtins(state)).encode()
+        )
     return state
 
 

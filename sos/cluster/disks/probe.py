@@ -5,7 +5,7 @@ import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from dataclasses import replace
+from copy import replace
 from functools import lru_cache
 from typing import Final
 

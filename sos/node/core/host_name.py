@@ -6,7 +6,7 @@ repeats an interrupted change.
 """
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 from sos.base.errors import StartRefused
 from sos.base.reporting.telemetry import log

@@ -9,7 +9,8 @@ Source: the request syntax of each operation in the S3 API reference.
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Final
 
 from sos.catalog.schema.model import ChecksumAlgorithm
@@ -34,11 +35,10 @@ class Element:
     missing_feature: str = ""  # AWS defines the element and SOS does not implement it
     off_value: str | None = None  # the text that does not ask for the missing feature
     is_minio_extension: bool = False  # only MinIO defines the element
-    required_children: frozenset[str] = field(init=False)
 
-    def __post_init__(self) -> None:
-        names = [name for name, child in (self.children or {}).items() if child.is_required]
-        object.__setattr__(self, "required_children", frozenset(names))
+    @cached_property
+    def required_children(self) -> frozenset[str]:
+        return frozenset(name for name, child in (self.children or {}).items() if child.is_required)
 
 
 def _group(**children: Element) -> Element:

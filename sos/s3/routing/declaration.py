@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec.structs import force_setattr
+
 from sos.base.values import value
 from sos.s3.errors import NoSuchBucket, S3Error
 
@@ -108,9 +110,9 @@ class Declaration[Operation]:
         if not self.actions and self.key_scope not in _SCOPES_WITHOUT_ACTIONS:
             raise ValueError(f"{self.operation.__name__} must declare the actions that it requires")
         if not self.label:
-            object.__setattr__(self, "label", self.operation.__name__)
+            force_setattr(self, "label", self.operation.__name__)
         if not self.api_name:
-            object.__setattr__(self, "api_name", self.operation.__name__)
+            force_setattr(self, "api_name", self.operation.__name__)
 
 
 # Filled while ``routing.operations`` is imported. Read it through ``routing.registry``.

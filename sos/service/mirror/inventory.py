@@ -5,8 +5,9 @@ of the code that converts records for a round.
 """
 
 import hashlib
-from dataclasses import asdict
 from typing import Final
+
+from msgspec.structs import asdict
 
 from sos.base.packing import pack
 from sos.catalog.schema.model import (

@@ -2,8 +2,9 @@
 
 import json
 from collections.abc import Iterable
-from dataclasses import asdict
 from pathlib import Path
+
+from msgspec.structs import asdict
 
 from sos.tools.checkers.prove.history import ANY, NONE, READS, WRITES, Kind, Op, groups
 from sos.tools.checkers.prove.model import verdict

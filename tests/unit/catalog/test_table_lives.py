@@ -1,7 +1,6 @@
 """Rotation, restore and bucket deletion treat every table as its declaration says."""
 
 import asyncio
-import dataclasses
 import re
 import subprocess
 import sys
@@ -21,6 +20,7 @@ from sos.catalog.schema.buckets.bucket_aspects import Deletion, Owner
 from sos.catalog.schema.model import Encryption
 from sos.catalog.schema.tables import TABLES_BY_PREFIX
 from sos.catalog.store.writing.wrapped_keys import SECRET_OF_WRITE
+from sos.shared.since import is_record_type
 from sos.tools.movers.restore.catalog import copy_rows
 from tests.support.catalog.full_bucket import FullBucket
 from tests.support.catalog.master_keys import BOTH, NEW, OLD, ONLY_NEW
@@ -99,7 +99,7 @@ def wrapped_fields(annotation, path=()):
     """Return the path of each field of a type, at any depth, that can hold a wrapped key."""
     if annotation in (WrappedKey, Encryption):
         return {".".join(path)}
-    if dataclasses.is_dataclass(annotation) or hasattr(annotation, "_fields"):
+    if is_record_type(annotation):
         inner = [(hint, (*path, name)) for name, hint in get_type_hints(annotation).items()]
     else:
         inner = [(hint, path) for hint in get_args(annotation)]

@@ -2,6 +2,7 @@
 
 import json
 import os
+from copy import replace
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from sos.base.errors import ConfigProblems
 from sos.config.loader import load
-from sos.config.model import Config
+from sos.config.model import SETTINGS, Config
 from sos.config.rendering import describe
 from sos.node.startup.inheritance import from_plain, to_plain
 from tests.support.s3.tls import make_certificate
@@ -247,6 +248,14 @@ def test_root_keys_come_in_pairs_and_are_never_shown() -> None:
     assert "hunter2" not in repr(config)
     assert KEY not in describe(config)
     assert KEY not in repr(config)
+
+
+def test_repr_omits_every_secret_setting() -> None:
+    config = _load({})
+    for setting in SETTINGS:
+        if setting.option.is_secret:
+            section = replace(getattr(config, setting.section), **{setting.name: "hunter2"})
+            assert "hunter2" not in repr(section), setting.key
 
 
 def test_cluster_key_from_a_file(tmp_path: Path) -> None:

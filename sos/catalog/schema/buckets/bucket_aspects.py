@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, NamedTuple
 
+from msgspec.structs import force_setattr
+
 from sos.catalog.schema.later_fields import document_level
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.security.condition_keys import policy_level
@@ -81,7 +83,7 @@ class Aspect:
 
     def __post_init__(self) -> None:
         if self.setting is not None:
-            object.__setattr__(self, "level", self.level or self.setting.level)
+            force_setattr(self, "level", self.level or self.setting.level)
             assert self.level, f"{self.setting} needs Since with its feature level"
             assert self.selector or not self.imports.is_carried, "an import reads through S3"
             assert self.secret is None, "a setting is copied in clear: keep secrets in a table"

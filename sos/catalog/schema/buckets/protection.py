@@ -1,7 +1,7 @@
 """The description of a bucket's protection, which every command that moves a bucket uses. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import fields, replace
+from dataclasses import replace
 from typing import Final
 
 from sos.base.packing import PackingError, pack, unpack
@@ -109,7 +109,7 @@ class BucketProtection:
 # Clusters of different releases exchange descriptions, and share no feature level. A new field is
 # therefore appended to the array, and older releases ignore it.
 forbid_later_fields(BucketProtection)
-_FIELDS: Final = " ".join(field.name for field in fields(BucketProtection))
+_FIELDS: Final = " ".join(BucketProtection.__struct_fields__)
 _LAYOUT: Final = Layout(
     BucketProtection,
     _FIELDS.replace(

@@ -5,11 +5,12 @@ as possible. The decoder accepts an array that ends at any version marker of the
 its version number, because released nodes do.
 """
 
-import dataclasses
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Any, NamedTuple
+
+from msgspec import structs
 
 from sos.base.packing import pack
 from sos.catalog.schema.fields import refuse
@@ -62,7 +63,7 @@ class Registry[Value]:
         finish: Callable[[dict[str, Any]], None] | None = None,
         indirect: str = "",
     ) -> Callable[[Class], Class]:
-        """Return a decorator that registers a dataclass under ``tag``.
+        """Return a decorator that registers a struct under ``tag``.
 
         ``versions`` are in ascending order. ``finish`` validates or converts the decoded fields in
         place. ``indirect`` names the fields that a wrapper or a computed item stores. Any other
@@ -75,7 +76,7 @@ class Registry[Value]:
 
         def register(cls: Class) -> Class:
             parsed = Layout(cls, layout, computed)
-            defaults = {field.name: field.default for field in dataclasses.fields(cls)}
+            defaults = {field.name: field.default for field in structs.fields(cls)}
             implied = [version.implies[0] for version in versions if version.implies]
             stored = {*parsed.added_in, *implied, *indirect.split(), *field_levels(cls)}
             missing = sorted(defaults.keys() - stored)

@@ -6,8 +6,9 @@ A policy with an operator that is not in this module's tables is rejected.
 import ipaddress
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from datetime import UTC
+from functools import cached_property
 from typing import Final
 
 from sos.base.names.kms_key import name_in_pattern, spellings_of
@@ -74,8 +75,11 @@ class Condition:
     templates: tuple[Template, ...] = ()
     compare: _Compare = Template.equals
     slashless: Condition | None = None  # Its wider form in a bucket that drops leading slashes.
-    # Caches the last value and its result, because all keys of a DeleteObjects share one value.
-    _last: dict[str, bool] = field(default_factory=dict, init=False, repr=False, compare=False)
+
+    @cached_property
+    def _last(self) -> dict[str, bool]:
+        """The last value and its result, because all keys of a DeleteObjects share one value."""
+        return {}
 
     def holds(self, context: Mapping[str, str]) -> bool:
         """Whether the request matches any listed value or, for a negated operator, none."""

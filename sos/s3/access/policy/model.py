@@ -6,7 +6,7 @@ IAM User Guide, policy evaluation logic.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
@@ -208,11 +208,12 @@ class Policy:
     # These are apart from ``statements``, so that they cost other requests nothing.
     kms_denies: tuple[KmsDeny, ...] = ()
     # The bare name of an attached managed policy, such as "read-only". Only lists show it.
-    managed_name: str = field(default="", compare=False)
-    # The statements that cover each action seen so far, with the Deny statements first.
-    _by_action: dict[str, list[Statement]] = field(
-        default_factory=dict, init=False, repr=False, compare=False
-    )
+    managed_name: str = ""
+
+    @cached_property
+    def _by_action(self) -> dict[str, list[Statement]]:
+        """The statements that cover each action seen so far, with the Deny statements first."""
+        return {}
 
     def deciding_statement(self, request: PolicyRequest) -> Statement | None:
         """Return a matching Deny, or else a matching Allow, preferably not a delegated one."""

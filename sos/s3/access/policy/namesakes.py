@@ -6,9 +6,10 @@ subclasses of this module, so the evaluation of other statements costs nothing m
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import Any
+
+from msgspec.structs import asdict
 
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.model import Effect, PolicyRequest, Statement
@@ -37,7 +38,7 @@ class _StatementByName(Statement):
     namesakes: frozenset[str]
 
     def _names(self, request: PolicyRequest) -> bool:
-        return _is_caller(self.namesakes, request.context) or Statement._names(self, request)  # noqa: SLF001 - slots rule out super()
+        return _is_caller(self.namesakes, request.context) or super()._names(request)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,7 +53,7 @@ class _ConditionByName(Condition):
             alias = text.partition(":")[0] + colon + session if self.key == USER_ID else text
             if self._meets(alias, context) is not self.is_negated:
                 return not self.is_negated
-        return Condition.holds(self, context)
+        return super().holds(context)
 
 
 def with_namesakes(statement: Statement, by_name: Mapping[str, str]) -> Statement:
@@ -72,15 +73,11 @@ def with_namesakes(statement: Statement, by_name: Mapping[str, str]) -> Statemen
         )
         if is_grant or not namesakes or condition.operator == "Null":
             return condition
-        return _ConditionByName(**_fields_of(condition), namesakes=namesakes)
+        return _ConditionByName(**asdict(condition), namesakes=namesakes)
 
     statement = replace(statement, conditions=tuple(map(extended, statement.conditions)))
     if principals := frozenset().union(
         *(names for reference, names in noted.items() if not reference.key)
     ):
-        return _StatementByName(**_fields_of(statement), namesakes=principals)
+        return _StatementByName(**asdict(statement), namesakes=principals)
     return statement
-
-
-def _fields_of(parsed: Statement | Condition) -> dict[str, Any]:
-    return {field.name: getattr(parsed, field.name) for field in fields(parsed) if field.init}

@@ -1,6 +1,6 @@
 """The S3 operations, one module for each feature. Pure.
 
-Each module holds, for each of its operations, a frozen dataclass with the parsed request, the
+Each module holds, for each of its operations, a frozen struct with the parsed request, the
 parser and the declaration (``routing.declaration``). Read ``tagging`` first: it is the shortest.
 The package re-exports every module, so that importing it declares all operations.
 """

@@ -1,9 +1,11 @@
 """Summarizes the samples of a run as medians and ratios."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from statistics import median
 from typing import Any
+
+from msgspec.structs import asdict
 
 from sos.tools.checkers.bench.plan import Load, Plan
 from sos.tools.checkers.bench.workload import Sample

@@ -1,7 +1,9 @@
 """The findings and progress reports of a verification. Pure."""
 
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Any, Final
+
+from msgspec.structs import asdict
 
 FINDINGS_MAX: Final = 1000  # per part, because a failed disk would list every blob
 

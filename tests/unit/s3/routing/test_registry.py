@@ -1,11 +1,12 @@
 """Tests the declarations of the S3 operations as a whole."""
 
 from collections import Counter
-from dataclasses import fields, replace
+from dataclasses import replace
 
 import pytest
-
+from msgspec.structs import asdict
 from sos.base.values import value
+
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.access.actions import required_permissions
 from sos.s3.access.limited_keys import check_limits
@@ -21,7 +22,7 @@ GET_OBJECT = declaration_of(find_operation("GET", "/buk/k"))
 
 @pytest.mark.parametrize("omitted", ["actions", "key_level", "key_scope"])
 def test_declaration_must_state_its_permissions(omitted):
-    arguments = {field.name: getattr(GET_OBJECT, field.name) for field in fields(Declaration)}
+    arguments = asdict(GET_OBJECT)
     del arguments[omitted]
     with pytest.raises(TypeError, match=omitted):
         Declaration(**arguments)
