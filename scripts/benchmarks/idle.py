@@ -9,7 +9,7 @@ import os
 import time
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from typing import Final
 
 import uvloop

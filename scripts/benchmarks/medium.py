@@ -7,7 +7,7 @@ turns at each load, without and with SSE-S3, and each ratio is computed within o
 import compileall
 import os
 from contextlib import ExitStack
-from dataclasses import replace
+from copy import replace
 from itertools import product
 from pathlib import Path
 from typing import Final

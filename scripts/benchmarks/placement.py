@@ -7,7 +7,7 @@ applying real commands, and then extrapolated. No node runs, and no blob is copi
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from copy import replace
 from math import sqrt
 from pathlib import Path
 from random import Random

@@ -8,8 +8,9 @@ import enum
 import hashlib
 import hmac
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, ClassVar, Final
+
+from msgspec import Struct
 
 from sos.admin import directory_proof
 from sos.admin.messages import Request
@@ -23,6 +24,7 @@ from sos.admin.signing import (
 )
 from sos.admin.stores.keys import AccessKeys
 from sos.base.names.admin_actions import ADMINISTRATOR_POLICY, Admin
+from sos.base.text.redaction import repr_without
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.config.cluster_key import plain_key
 
@@ -66,15 +68,16 @@ class Credential(enum.StrEnum):
     DATA_DIRECTORY = "data-directory"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Caller:
+class Caller(Struct, frozen=True, kw_only=True):
     """The signer of a request. ``access_key`` is empty unless an access key signed."""
 
     credential: Credential
     proof: RequestSignature
-    secret: str = field(repr=False)  # also seals the secrets in the request's body
+    secret: str  # also seals the secrets in the request's body
     access_key: str = ""
     login: Login | None = None  # set exactly for ``Credential.ACCESS_KEY``
+
+    __repr__ = repr_without("secret")
 
     @property
     def log_fields(self) -> dict[str, str]:

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, closing, nullcontext
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from msgspec import Struct
 
 from sos.admin.endpoint import AdminEndpoint
 from sos.admin.fallback_server import CONVERTING_FIELD, HTTPS_FIELD, WAITING_FIELD
@@ -19,7 +20,6 @@ from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.reporting.level_notice import RAISED_LEVEL_FIELD, announce_rise
-from sos.base.values import value
 from sos.net.address import Address, is_loopback
 from sos.net.http_connection import HandshakeFailed
 
@@ -84,8 +84,7 @@ class TlsFailed(AdminRefused):
     """The scheme is wrong or the certificate is not accepted, so no request reached a node."""
 
 
-@value()
-class AdminResponse:
+class AdminResponse(Struct, frozen=True, kw_only=True):
     """A response. ``body`` is the decoded JSON, or the text if the body is not JSON."""
 
     status: int

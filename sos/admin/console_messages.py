@@ -4,8 +4,6 @@ from typing import Annotated, Final
 
 import msgspec
 
-from sos.base.values import value
-
 CONSOLE_HEADERS: Final = {"user-agent": "sos-console"}  # of its requests to S3 and to the core
 SESSION_S_MAX: Final = 12 * 3600
 CLUSTER_ACTION: Final = "admin:ServerInfo"  # the permission to see the cluster's state
@@ -36,8 +34,7 @@ class Rights(msgspec.Struct, frozen=True):
     policies: tuple[str, ...]
 
 
-@value()
-class Profile:
+class Profile(msgspec.Struct, frozen=True, kw_only=True):
     """Who is signed in, and what the page should offer them."""
 
     is_plain_key: bool  # a key of `sos key`, to which no identity policy applies
@@ -52,8 +49,7 @@ class Profile:
     sessions_ended_ms: int | None = None  # only for a user's key; 0 for never
 
 
-@value()
-class Person:
+class Person(msgspec.Struct, frozen=True, kw_only=True):
     """What a verified token says, and the issuer's settings under which it was verified."""
 
     provider_id: str

@@ -4,7 +4,6 @@ import ssl
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from sos.base.values import value
 from sos.host.filesystem.user_files import clean_pem, read_file
 from sos.net.address import Address
 from sos.net.trust import verifying_context
@@ -17,8 +16,7 @@ _WRONG_NAME: Final = (62, 64)  # a host name, an IP address
 _NOT_TLS: Final = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
 
 
-@value()
-class AdminEndpoint(Address):
+class AdminEndpoint(Address, frozen=True, kw_only=True):
     """The address of an admin port, with what a client needs to use it.
 
     Clients also accept a bare ``Address``, which means plain HTTP without credentials. ``token``

@@ -4,8 +4,9 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from msgspec import Struct
+
 from sos.admin.operations.codes import default_code
-from sos.base.values import value
 
 # A JSON object that is passed on or printed as it is. Other releases may add or omit fields.
 JsonObject = dict[str, Any]
@@ -18,8 +19,7 @@ ACCESS_LEVELS: Final = ("read", "write", "admin")
 HOLD_LEASE_S: Final = 300  # the default time for which a GC hold outlives its last renewal
 
 
-@value()
-class Request:
+class Request(Struct, frozen=True, kw_only=True):
     """A complete HTTP request."""
 
     method: str
@@ -34,8 +34,7 @@ class Request:
     is_console_call: bool = False
 
 
-@value()
-class Response:
+class Response(Struct, frozen=True, kw_only=True):
     """A complete HTTP response. The HTTP server adds ``Retry-After`` to every 503."""
 
     status: int

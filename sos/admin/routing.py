@@ -2,8 +2,9 @@
 
 import enum
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
+
+from msgspec import Struct
 
 from sos.admin.authentication import Caller
 from sos.admin.messages import READ_METHODS, JsonObject, Response, error_response
@@ -36,8 +37,7 @@ class NotInCluster(Exception):
     """The node belongs to no cluster: it is starting, or it is waiting for an operator."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Stores:
+class Stores(Struct, frozen=True, kw_only=True):
     """What the routes call on a node that belongs to a cluster."""
 
     member: LocalMember
@@ -86,8 +86,7 @@ class AdminBackend(Protocol):
         """Terminate the process."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PublicCall:
+class PublicCall(Struct, frozen=True, kw_only=True):
     """What the handler of a public route receives."""
 
     backend: AdminBackend
@@ -95,14 +94,13 @@ class PublicCall:
     path: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Call:
+class Call(Struct, frozen=True, kw_only=True):
     """What the handler of an authenticated route receives, besides the body."""
 
     stores: Stores
     caller: Caller
     client: str  # the address, for the audit log
-    notices: list[str] = field(default_factory=list)  # The server adds them to the reply.
+    notices: list[str] = []  # The server adds them to the reply.
 
     async def check_denies(
         self, resource: OnBuckets | None, body: object, buckets: list[str] | None = None
@@ -126,8 +124,7 @@ class Scheduling(enum.Enum):
     COALESCED = enum.auto()  # all waiting requests share one call of the handler
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PublicRoute:
+class PublicRoute(Struct, frozen=True, kw_only=True):
     """A route that needs no credential, unless it reveals state and ``OpenReads`` asks for one."""
 
     handler: PublicHandler
@@ -135,8 +132,7 @@ class PublicRoute:
     reveals_state: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Route[Body, Reply]:
+class Route[Body, Reply](Struct, frozen=True, kw_only=True):
     """An operation and its handler."""
 
     operation: Operation[Body, Reply]

@@ -18,9 +18,10 @@ from math import inf
 from typing import Final
 from urllib.parse import quote
 
+from msgspec import Struct
+
 from sos.base.limits import SPIN_UP_S_MAX
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.values import value
 lazy from sos.base.crypto import cipher  # A command that signs nothing does without cryptography.
 
 CHALLENGE_PATH: Final = "/challenge"
@@ -36,8 +37,7 @@ _CHALLENGE_LIFETIME_S: Final = SPIN_UP_S_MAX + 15.0
 _CHALLENGES_MAX: Final = 16_384  # more than the rate limit allows within one lifetime
 
 
-@value()
-class RequestSignature:
+class RequestSignature(Struct, frozen=True, kw_only=True):
     """The signature of one request, and the key that seals its response."""
 
     challenge: str

@@ -16,9 +16,10 @@ test can check that the failpoint was triggered.
 import errno
 import os
 import time
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import DiskFull, StartRefused
 
@@ -124,8 +125,7 @@ class Action(Enum):
     PAUSE = "pause"
 
 
-@dataclass(slots=True, kw_only=True)
-class _Armed:
+class _Armed(Struct, kw_only=True):
     action: Action
     file: str
     hits_left: int

@@ -9,6 +9,8 @@ import asyncio
 from collections.abc import Callable, Collection
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.checksum import combine_crc64nvme
 from sos.base.disk_health import DEADLINE_FACTOR_MAX, deadline_factor
 from sos.base.errors import DiskFull, FatalStop, NoMajority, StorageFull, Unavailable
@@ -16,7 +18,6 @@ from sos.base.failpoints import hit
 from sos.base.limits import BLOB_DURABLE_S_MAX
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
-from sos.base.values import value
 from sos.blob.replica_stream import Piece, ReplicaStream
 from sos.blob.rpc.errors import PeerFull
 from sos.catalog.schema.model import BlobId, Fragment, NodeId
@@ -28,8 +29,7 @@ _STALL_S: Final = 10.0  # The write fails if the quorum accepts no data for this
 _FULL_ERRORS: Final = (DiskFull, PeerFull)
 
 
-@value()
-class WrittenBlob:
+class WrittenBlob(Struct, frozen=True, kw_only=True):
     """A blob that is durable on ``holders``, which are at least a write quorum unless some failed.
 
     ``crc64`` is the CRC64NVME of the whole blob, as 8 raw bytes. ``failed`` are the members that

@@ -6,9 +6,10 @@ from contextlib import AbstractAsyncContextManager
 from math import inf
 from typing import Protocol, Self
 
+from msgspec import Struct
+
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.blob.rpc.errors import PeerUnreachable
 from sos.blob.store.batch import SmallBlob
 from sos.blob.store.buffer_ledger import NO_HOLD, UNCOUNTED, BufferLedger, Hold
@@ -18,8 +19,7 @@ from sos.catalog.schema.model import BlobId, NodeId
 Buffer = bytes | bytearray | memoryview
 
 
-@value(kw_only=False)
-class Piece:
+class Piece(Struct, frozen=True):
     """Bytes within one block, or a whole small blob. Streams share a piece, so it is immutable."""
 
     data: Buffer

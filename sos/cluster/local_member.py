@@ -3,15 +3,15 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct
 
 from sos.base.disk_health import stretches_deadlines
 from sos.base.limits import COMMIT_S_MAX, LEADER_SILENT_S_MAX, READ_BARRIER_S_MAX
 from sos.base.names.node_id import name_of
 from sos.base.timing.slowdown import Slowdown
-from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import FormationRecord, NodeId
@@ -82,8 +82,7 @@ class CorruptBodiesMarker:
         return self._may_exist
 
 
-@value()
-class Consensus:
+class Consensus(Struct, frozen=True, kw_only=True):
     """The replicated log and catalog, and the paths by which requests and peers reach them."""
 
     node: NodeId
@@ -104,8 +103,7 @@ class Consensus:
     digests: DigestMonitor
 
 
-@value()
-class Replication:
+class Replication(Struct, frozen=True, kw_only=True):
     """Verifies, counts and repairs the replicas of blobs."""
 
     inventory: InventoryState
@@ -116,8 +114,7 @@ class Replication:
     under_replication: UnderReplicationMonitor
 
 
-@value()
-class Membership:
+class Membership(Struct, frozen=True, kw_only=True):
     """Finds and probes the peers, and changes the member list."""
 
     discovery: PeerDiscovery
@@ -128,8 +125,7 @@ class Membership:
     partitions: PartitionDetector
 
 
-@value()
-class LocalStorage:
+class LocalStorage(Struct, frozen=True, kw_only=True):
     """Watches this node's disk, and compacts or replaces its log and catalog files."""
 
     disk: DiskSpaceMonitor
@@ -142,8 +138,7 @@ class LocalStorage:
     compaction_turns: CompactionTurns
 
 
-@dataclass(frozen=True, kw_only=True, eq=False)
-class LocalMember:
+class LocalMember(Struct, frozen=True, kw_only=True, eq=False):
     """This node as a member: its four parts, and the queries that span several of them.
 
     ``sos.node.core.wiring`` builds it and ``sos.node.core.replica`` drives it, on one event loop.

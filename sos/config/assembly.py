@@ -11,8 +11,10 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
 from typing import Any, Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems, StartRefused
 from sos.base.limits import EPHEMERAL_PORTS
@@ -70,17 +72,16 @@ _IDENTITY_BYTES_MAX: Final = 1024 * 1024
 _NODE_FILES: Final = ("identity", "journal", "catalog", "blobs")
 
 
-@dataclass(slots=True)
-class Draft:
+class Draft(Struct):
     """The parsed settings of all sources, and the problems found so far."""
 
     # Values by section and name. A setting that no source mentions is absent.
     given: dict[str, dict[str, Any]] = field(default_factory=lambda: defaultdict(dict))
-    invalid_keys: set[str] = field(default_factory=set)  # Given, but rejected by the parser.
-    sources: dict[str, str] = field(default_factory=dict)  # What gave each value, by its key.
+    invalid_keys: set[str] = set()  # Given, but rejected by the parser.
+    sources: dict[str, str] = {}  # What gave each value, by its key.
     data_flags: Sequence[str] = ()  # Every value of a repeated --data.
-    problems: list[str] = field(default_factory=list)
-    warnings: list[str] = field(default_factory=list)
+    problems: list[str] = []
+    warnings: list[str] = []
 
     def is_missing(self, section: str, name: str) -> bool:
         """Whether a required setting is absent. An invalid one has been reported already."""

@@ -7,8 +7,9 @@ back to them when a peer rejects the first.
 """
 
 import io
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.text.text_input import BYTE_ORDER_MARK, decode_text, trim
 
@@ -52,8 +53,7 @@ def key_spellings(key: bytes) -> tuple[bytes, ...]:
     return tuple(dict.fromkeys((key, plain.encode(), (BYTE_ORDER_MARK + plain).encode())))
 
 
-@dataclass(slots=True)
-class _Choice:
+class _Choice(Struct):
     index: int = 0
     rejections: int = 0  # Counted since the last successful handshake.
     is_confirmed: bool = False

@@ -1,7 +1,8 @@
 """Scales the disk reserve and the journal's sizes down for a small disk."""
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.limits import (
     JOURNAL_KEPT_BYTES_MAX,
@@ -16,8 +17,7 @@ _DEFAULTS: Final = TestConfig()
 _BESIDE_SEGMENT_BYTES: Final = 16 * MIB  # For catalog pages written while a segment fills.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DiskSizes:
+class DiskSizes(Struct, frozen=True, kw_only=True):
     """Sizes in bytes.
 
     With less free space than ``reserve``, a node refuses new writes. With less than ``floor``, it

@@ -8,10 +8,11 @@ empty variable counts as unset. All variables in this module are named without `
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import field
 from typing import Final, NamedTuple
 
-from sos.base.values import value
+from msgspec import Struct
+
+from sos.base.text.redaction import repr_without
 
 NO_VARIABLES: Final[Mapping[str, str]] = frozendict()
 REGION_VARIABLES: Final = ("SITE_REGION", "REGION", "REGION_NAME")  # In the order of precedence.
@@ -104,12 +105,13 @@ _AUTHORITIES: Final = (
 )
 
 
-@value()
-class MinioSettings:
+class MinioSettings(Struct, frozen=True, kw_only=True):
     """The values can be secrets. ``stored`` has no empty value."""
 
-    stored: Mapping[Target, Mapping[str, str]] = field(default_factory=dict, repr=False)
-    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    stored: Mapping[Target, Mapping[str, str]] = {}
+    variables: Mapping[str, str] = {}
+
+    __repr__ = repr_without("stored", "variables")
 
     def value(self, target: Target, key: str) -> str:
         """Return the value in effect, or "" if MinIO uses its default."""

@@ -11,13 +11,14 @@ values that they need.
 # Annotations are read at run time, so this module does not postpone their evaluation.
 import hashlib
 from collections.abc import Iterable
-from dataclasses import field
 from typing import Annotated, Final
+
+from msgspec import Struct
 
 from sos.base import limits
 from sos.base.disk_health import CHECKPOINT_SYNC_S, HUNG_S
 from sos.base.names.kms_key import DEFAULT_KMS_KEY
-from sos.base.values import value
+from sos.base.text.redaction import repr_without
 from sos.config import parsers
 from sos.config.parsers import Seed, one_of
 from sos.config.settings import Option, declared_settings
@@ -28,8 +29,7 @@ _REPORTED_CHARS_MAX: Final = 200
 _S3_DEFAULT: Final = Address(host="127.0.0.1", port=9000)
 
 
-@value()
-class NodeConfig:
+class NodeConfig(Struct, frozen=True, kw_only=True):
     """The identity, the node-to-node addresses and the resources of this node."""
 
     data: Annotated[
@@ -247,8 +247,7 @@ class NodeConfig:
     ] = ()
 
 
-@value()
-class S3Config:
+class S3Config(Struct, frozen=True, kw_only=True):
     """The S3 port, and the choices that change its responses.
 
     docs/reference/s3-compatibility.md describes their effects.
@@ -392,8 +391,7 @@ class S3Config:
         return tuple(filter(None, self.website_domain.split(",")))
 
 
-@value()
-class AdminConfig:
+class AdminConfig(Struct, frozen=True, kw_only=True):
     """The admin port, which also serves the console."""
 
     listen: Annotated[
@@ -431,8 +429,7 @@ class AdminConfig:
     ] = False
 
 
-@value()
-class Secrets:
+class Secrets(Struct, frozen=True, kw_only=True):
     """Keys. They never appear in output, on a command line or in a child's environment."""
 
     tls_key_password: Annotated[
@@ -443,7 +440,7 @@ class Secrets:
             "The password of an encrypted private key of the S3 or admin port.",
             is_secret=True,
         ),
-    ] = field(default="", repr=False)
+    ] = ""
     root_access_key: Annotated[
         str,
         Option(
@@ -453,7 +450,7 @@ class Secrets:
             default_text="generated",
             is_secret=True,
         ),
-    ] = field(default="", repr=False)
+    ] = ""
     root_secret_key: Annotated[
         str,
         Option(
@@ -463,7 +460,7 @@ class Secrets:
             default_text="generated",
             is_secret=True,
         ),
-    ] = field(default="", repr=False)
+    ] = ""
     # The loader copies the content of these files into the two fields above.
     root_access_key_file: Annotated[
         str,
@@ -489,7 +486,7 @@ class Secrets:
             "The secret that all nodes share: at least 16 characters.",
             is_secret=True,
         ),
-    ] = field(default="", repr=False)
+    ] = ""
     # The loader copies the content of this file into ``cluster_key``.
     cluster_key_file: Annotated[
         str,
@@ -508,7 +505,7 @@ class Secrets:
             "rotation, several keys separated by commas.",
             is_secret=True,
         ),
-    ] = field(default="", repr=False)
+    ] = ""
     # The loader copies the keys in this file into ``master_key``.
     master_key_file: Annotated[
         str,
@@ -529,7 +526,7 @@ class Secrets:
             "SOS_MASTER_KEY. It runs without a shell, at the start and for "
             "`sos master-key rotate`.",
         ),
-    ] = field(default="", repr=False)
+    ] = ""
     admin_token: Annotated[
         str,
         Option(
@@ -539,7 +536,7 @@ class Secrets:
             "--admin-auth all: at least 16 characters.",
             is_secret=True,
         ),
-    ] = field(default="", repr=False)
+    ] = ""
     # The loader copies the content of this file into ``admin_token``.
     admin_token_file: Annotated[
         str,
@@ -550,9 +547,18 @@ class Secrets:
         ),
     ] = ""
 
+    __repr__ = repr_without(
+        "tls_key_password",
+        "root_access_key",
+        "root_secret_key",
+        "cluster_key",
+        "master_key",
+        "master_key_command",
+        "admin_token",
+    )
 
-@value()
-class MembershipConfig:
+
+class MembershipConfig(Struct, frozen=True, kw_only=True):
     admit: Annotated[
         str,
         Option(
@@ -564,8 +570,7 @@ class MembershipConfig:
     ] = "auto"
 
 
-@value()
-class LogConfig:
+class LogConfig(Struct, frozen=True, kw_only=True):
     level: Annotated[
         str,
         Option(
@@ -585,8 +590,7 @@ class LogConfig:
     ] = "auto"
 
 
-@value()
-class TestConfig:
+class TestConfig(Struct, frozen=True, kw_only=True):
     """Settings for tests. Any value other than the default needs ``SOS_TEST_MODE=1``."""
 
     __test__ = False  # Otherwise pytest would collect this class.
@@ -734,44 +738,44 @@ class TestConfig:
     ] = ""
 
 
-@value()
-class DeclaredWebhook:
+class DeclaredWebhook(Struct, frozen=True, kw_only=True):
     """A webhook that a node registers at its start."""
 
     name: str
     origin: str
-    url: str = field(repr=False)
-    token: str | None = field(repr=False)
+    url: str
+    token: str | None
     is_mandatory: bool = False  # An AMQP event that reaches no queue is repeated, not skipped.
+
+    __repr__ = repr_without("url", "token")
 
 
 # The tag of a provider that a ``DeclaredIssuer`` has made.
 ISSUER_TAG: Final = "MINIO_IDENTITY_OPENID_CONFIG_URL"
 
 
-@value()
-class DeclaredIssuer:
+class DeclaredIssuer(Struct, frozen=True, kw_only=True):
     """An OpenID Connect issuer that a node registers at its start."""
 
     config_url: str
     client_id: str
-    client_secret: str = field(repr=False)
+    client_secret: str
     scopes: tuple[str, ...]
     policy_claim: str
     role_policies: tuple[str, ...]  # If there are any, everyone gets these instead of the claim's.
     display_name: str
 
+    __repr__ = repr_without("client_secret")
 
-@value()
-class OverlookedAuthority:
+
+class OverlookedAuthority(Struct, frozen=True, kw_only=True):
     """A service, such as LDAP, that controlled MinIO's keys without the conversion noticing."""
 
     variable: str
     spares_root: bool  # MinIO still accepted the root's service accounts.
 
 
-@value()
-class Provisioning:
+class Provisioning(Struct, frozen=True, kw_only=True):
     """What a node writes to the catalog before it serves S3, besides its configured root pair."""
 
     buckets: dict[str, str]  # The policy, or "", with which each missing bucket is created.
@@ -785,11 +789,10 @@ class Provisioning:
     overlooked: OverlookedAuthority | None = None  # Only `sos doctor` uses this.
     # The keys of MinIO's stored configuration that apply, as ``without_secrets`` returns them. Only
     # a backup uses this.
-    stored_settings: dict[str, str] = field(default_factory=dict)
+    stored_settings: dict[str, str] = {}
 
 
-@value()
-class DriveConfig:
+class DriveConfig(Struct, frozen=True, kw_only=True):
     """A node's place among the drives of one machine, which share the S3 and admin addresses."""
 
     index: int
@@ -798,8 +801,7 @@ class DriveConfig:
     has_banner: bool
 
 
-@value()
-class Config:
+class Config(Struct, frozen=True, kw_only=True):
     """The effective configuration of one node. Each section is a table of the TOML file."""
 
     node: NodeConfig
@@ -819,9 +821,11 @@ class Config:
     # Further certificate and key files of the S3 and admin ports, chosen by the requested name.
     other_certificates: tuple[tuple[str, str], ...] = ()
     # PEM texts from MinIO's folder CAs, which the node trusts beside the system's authorities.
-    authorities: tuple[str, ...] = field(default=(), repr=False)
+    authorities: tuple[str, ...] = ()
     drive: DriveConfig | None = None  # Set only with several drives.
     hosts: tuple[Seed, ...] = ()  # Every node, if the URLs of `sos minio server` list several.
+
+    __repr__ = repr_without("authorities")
 
     @property
     def has_generated_key(self) -> bool:

@@ -9,11 +9,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.limits import JOURNAL_KEPT_BYTES_MAX, JOURNAL_SEGMENT_BYTES, MIB
 from sos.base.names.bucket_names import check_bucket_name, split_bucket_path
 from sos.base.text.text_input import split_list
 from sos.base.text.units import parse_size
-from sos.base.values import value
 from sos.config.secret_text import parse_root_secret, parse_token
 from sos.net.address import (
     Address,
@@ -41,8 +42,7 @@ _TRUE: Final = ("true", "yes", "on", "1")
 _FALSE: Final = ("false", "no", "off", "0")
 
 
-@value(kw_only=False)
-class Format:
+class Format(Struct, frozen=True):
     """A kind of value. ``placeholder`` stands for the value in ``--help``."""
 
     placeholder: str
@@ -54,8 +54,7 @@ class Format:
     is_size: bool = False  # Help shows the default with a unit.
 
 
-@value()
-class Seed:
+class Seed(Struct, frozen=True, kw_only=True):
     """A node name and its node-to-node address, as in an entry of ``--seeds``."""
 
     name: str

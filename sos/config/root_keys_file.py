@@ -2,11 +2,12 @@
 
 import os
 import shlex
-from dataclasses import field
 from typing import Final
 
+from msgspec import Struct
+
+from sos.base.text.redaction import repr_without
 from sos.base.text.text_input import decode_text
-from sos.base.values import value
 from sos.config.environment_file import parse_assignments, unquoted
 from sos.host.filesystem.user_files import open_without_atime, read_stream
 
@@ -17,12 +18,13 @@ ACCESS_VARIABLE: Final = "SOS_ROOT_ACCESS_KEY"
 SECRET_VARIABLE: Final = "SOS_ROOT_SECRET_KEY"  # noqa: S105 - the name of a variable
 
 
-@value(kw_only=False)
-class RootPair:
+class RootPair(Struct, frozen=True):
     """A root access key and its secret."""
 
     access_key: str
-    secret_key: str = field(repr=False)
+    secret_key: str
+
+    __repr__ = repr_without("secret_key")
 
 
 def render_file(pair: RootPair) -> bytes:

@@ -6,12 +6,10 @@ from typing import Any, get_args
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
-from sos.base.values import value
 from sos.config.parsers import Format
 
 
-@value(kw_only=False)
-class Option:
+class Option(Struct, frozen=True):
     """The annotation that makes a configuration field a setting.
 
     ``flag`` also names the variable: ``--s3-domain`` gives ``SOS_S3_DOMAIN``. A secret or test
@@ -26,8 +24,7 @@ class Option:
     is_compared: bool = False  # Members report it, and `sos doctor` notes differences.
 
 
-@value()
-class Setting:
+class Setting(Struct, frozen=True, kw_only=True):
     """An ``Option`` together with the field that it annotates."""
 
     section: str

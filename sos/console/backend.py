@@ -1,10 +1,10 @@
 """What the admin process provides to the console."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import web
+from msgspec import Struct
 
 from sos.admin.messages import RequestHandler
 from sos.config.model import Config
@@ -15,8 +15,7 @@ from sos.net.private_socket import PrivateAddress
 S3_HOST: Final = "localhost"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConsoleBackend:
+class ConsoleBackend(Struct, frozen=True, kw_only=True):
     """The console's access to its node.
 
     - ``s3_socket`` is the private socket on which the gateways serve S3 over plain HTTP.

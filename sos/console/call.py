@@ -2,11 +2,11 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from typing import Final, get_args
 
 import msgspec
 from aiohttp import web
+from msgspec import Struct
 
 from sos.admin.operations.usage import UsageRange
 from sos.base.limits import KIB
@@ -21,16 +21,14 @@ _JSON_BYTES_MAX: Final = 64 * KIB
 _DOCUMENT_S_MAX: Final = 10.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Caller:
+class Caller(Struct, frozen=True, kw_only=True):
     """The key that signs a request to S3 or to the core, and the browser that it is sent for."""
 
     credentials: Credentials
     browser: Browser
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Call:
+class Call(Struct, frozen=True, kw_only=True):
     """What the handler of a route receives."""
 
     raw: web.BaseRequest

@@ -2,9 +2,10 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
+
+from msgspec import Struct
 
 from sos.console.responses import ConsoleError
 from sos.net.address import is_rebindable
@@ -27,8 +28,7 @@ _USE_TUNNEL: Final = (
 _NEEDS_PRIVACY: Final = "Signing in needs loopback or HTTPS, because it sends a secret key."
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Browser:
+class Browser(Struct, frozen=True, kw_only=True):
     """The sender of a request, and the address under which it has opened the console."""
 
     address: str  # empty if a trusted proxy withholds it

@@ -7,11 +7,11 @@ import re
 from base64 import b64encode
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
 from typing import Final
 
 import aiohttp
 from aiohttp.client_proto import ResponseHandler
+from msgspec import Struct
 from yarl import URL
 
 from sos.admin.client import CONNECT_S_MAX, RESPONSE_S_MAX
@@ -30,8 +30,7 @@ _RESPONSE_HEADERS_MAX: Final = 4096  # each pair of user metadata is a header
 _NO_ANSWER: Final = "This node's S3 service did not answer. Try again, or use another node."
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class S3Request:
+class S3Request(Struct, frozen=True, kw_only=True):
     """A request before signing. A streamed body needs ``content-length`` in ``headers``."""
 
     service: str = "s3"
@@ -39,12 +38,11 @@ class S3Request:
     bucket: str = ""
     key: str = ""
     query: Query = ()
-    headers: Mapping[str, str] = field(default_factory=dict)
+    headers: Mapping[str, str] = {}
     body: bytes | AsyncIterator[bytes] = b""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class S3Reply:
+class S3Reply(Struct, frozen=True, kw_only=True):
     """A complete response."""
 
     status: int

@@ -3,11 +3,13 @@
 import math
 import secrets
 from collections import Counter
-from dataclasses import dataclass, field
 from ipaddress import ip_network
 from typing import Final
 
+from msgspec import Struct, field
+
 from sos.admin.console_messages import SESSION_S_MAX
+from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import Clock
 from sos.console.responses import ConsoleError
 from sos.shared.signer import Credentials
@@ -24,8 +26,7 @@ def _new_token() -> str:
     return secrets.token_urlsafe(_TOKEN_BYTES)
 
 
-@dataclass(slots=True, kw_only=True, eq=False)
-class Session:
+class Session(Struct, kw_only=True, eq=False):
     """One login. The browser holds ``id`` in a cookie, and never holds the secret key."""
 
     credentials: Credentials
@@ -36,8 +37,10 @@ class Session:
     # When an administrator had last ended the user's sessions, as of the sign-in. It is 0 for
     # never, and None for a key that belongs to no user.
     sessions_ended_ms: int | None = None
-    id: str = field(default_factory=_new_token, repr=False)
-    csrf_token: str = field(default_factory=_new_token, repr=False)
+    id: str = field(default_factory=_new_token)
+    csrf_token: str = field(default_factory=_new_token)
+
+    __repr__ = repr_without("id", "csrf_token")
 
 
 class Sessions:

@@ -7,11 +7,11 @@ console, so only the console's next process can abort the uploads that a restart
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
+from msgspec import Struct
 
 from sos.admin import console_calls
 from sos.base.reporting.telemetry import log
@@ -36,8 +36,7 @@ class Upload(NamedTuple):
     upload_id: str
 
 
-@dataclass(slots=True, kw_only=True)
-class _Uploader:
+class _Uploader(Struct, kw_only=True):
     """The open uploads of one session.
 
     Activity counts for the whole session, because a browser queues the parts of one upload behind
@@ -47,7 +46,7 @@ class _Uploader:
     caller: Caller
     active_s: float
     running_requests: int = 0
-    uploads: set[Upload] = field(default_factory=set)
+    uploads: set[Upload] = set()
 
 
 class UploadTracker:

@@ -9,7 +9,6 @@ import secrets
 import sqlite3
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
 from typing import Annotated, Final, Literal
 from urllib.parse import unquote_plus
@@ -17,6 +16,7 @@ from urllib.parse import unquote_plus
 import aiohttp
 import msgspec
 from aiohttp import web
+from msgspec import field
 from msgspec.structs import asdict
 
 from sos.base.limits import MIB
@@ -54,8 +54,7 @@ class _Selection(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return f"{self.bucket}/{self.folder}{only_prefix}".rstrip("/") + ".zip"
 
 
-@dataclass(slots=True, kw_only=True)
-class _Progress:
+class _Progress(msgspec.Struct, kw_only=True):
     state: Literal["waiting", "sending", "done", "failed"] = "waiting"
     objects: int = 0
     size_bytes: int = 0
@@ -63,8 +62,7 @@ class _Progress:
     error: str = ""
 
 
-@dataclass(slots=True, kw_only=True)
-class _Download:
+class _Download(msgspec.Struct, kw_only=True):
     session: Session
     created_s: float
     selection: _Selection | None  # only while the download is waiting

@@ -1,8 +1,10 @@
 """Who may manage identities: the operator, the root key, and identities with permission. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyId, AccountId
@@ -16,12 +18,11 @@ if TYPE_CHECKING:
     from sos.s3.auth.callers import Callers
 
 
-@dataclass(frozen=True, slots=True)
-class Operator:
+class Operator(Struct, frozen=True):
     """A client of the admin port, which may do anything in ``account``. "" is the root account."""
 
     account: AccountId
-    log_fields: Mapping[str, str] = field(default_factory=dict)  # of a named administrator
+    log_fields: Mapping[str, str] = {}  # of a named administrator
     title: str = "root"  # as ``Caller.title``
 
     @property
@@ -30,13 +31,12 @@ class Operator:
         return operator_id(self.account)
 
 
-@dataclass(frozen=True, slots=True)
-class SignedCaller:
+class SignedCaller(Struct, frozen=True):
     """A client of the S3 port. ``context`` holds the condition keys of its request."""
 
     caller: Caller
     callers: Callers
-    context: Mapping[str, str] = field(default_factory=dict)
+    context: Mapping[str, str] = {}
 
     @property
     def account(self) -> AccountId:

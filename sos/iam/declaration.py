@@ -7,7 +7,6 @@ group or a role, and ``paging`` stands for ``Marker`` and ``MaxItems``.
 
 import inspect
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 from typing import Any, Final, assert_never
@@ -38,8 +37,7 @@ class On(Enum):
     OPERATOR_ONLY = "admin port only"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Action:
+class Action(Struct, frozen=True, kw_only=True):
     name: str
     summary: str
     on: On
@@ -81,8 +79,7 @@ class Action:
         return result
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(Struct, frozen=True):
     """An action with validated arguments."""
 
     action: Action

@@ -6,8 +6,9 @@ grant nothing. They belong to the newest seal, so they end when all sessions are
 """
 
 from collections.abc import Iterator
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.schema.security.identities import FormerGrant, ProviderRecord

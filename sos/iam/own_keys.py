@@ -5,7 +5,6 @@ MinIO mode it needs none, as with ``mc admin accesskey``. A Deny of either API's
 A person from an issuer has no stored keys, and gets temporary credentials instead.
 """
 
-from dataclasses import dataclass
 from typing import Any, Final
 
 from sos.iam.actions import ACTIONS
@@ -26,8 +25,7 @@ _PERMISSIONS: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _OwnAction(Action):
+class _OwnAction(Action, frozen=True, kw_only=True):
     needs_allow: bool
 
     def authorize(self, scope: Scope, actor: SignedCaller, arguments: dict[str, Any]) -> None:
@@ -54,8 +52,7 @@ class _OwnAction(Action):
                 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _SignInAction(Action):
+class _SignInAction(Action, frozen=True, kw_only=True):
     def authorize(self, scope: Scope, actor: SignedCaller, arguments: dict[str, Any]) -> None:
         if arguments["name"]:
             raise AccessDenied(message="A single sign-on is not a user. Omit UserName.")

@@ -3,9 +3,10 @@
 from base64 import b32encode
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
+
+from msgspec import Struct
 
 from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.timing.clock import IdSource
@@ -60,8 +61,7 @@ def policy_errors() -> Iterator[None]:
         raise MalformedPolicyDocument(message=error.message) from error
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Scope:
+class Scope(Struct, frozen=True, kw_only=True):
     """The account, view and staged changes of one attempt.
 
     A ``find_`` method returns None where the method without that prefix raises NoSuchEntity.

@@ -6,8 +6,9 @@ only lengthen deadlines, so readers take no lock.
 
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.disk_health import COMMON_PAUSE_S_MAX, WAIT_S_MAX, LongestWait
 from sos.base.timing.clock import Clock
@@ -28,8 +29,7 @@ def running_time_memory(memory: memoryview) -> memoryview:
     return memory[-RUNNING_TIME_BYTES:]
 
 
-@dataclass(slots=True, eq=False)
-class DiskCall:
+class DiskCall(Struct, eq=False):
     """An unfinished call."""
 
     thread_waited_s: float | None  # The calling thread's time on a run queue at the start.

@@ -6,13 +6,12 @@ the connection.
 
 import struct
 from collections.abc import Iterator
-from dataclasses import field
 from enum import IntEnum
 from functools import reduce
 from operator import or_
 from typing import Annotated, Any, Final
 
-from msgspec import Meta
+from msgspec import Meta, Struct, field
 
 from sos.base import wire
 from sos.base.features import LEVEL
@@ -21,7 +20,6 @@ from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.reporting.trace import Batch, Poll
 from sos.base.reporting.traffic import Traffic
-from sos.base.values import value
 from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.net.tls_state import TlsState
@@ -70,16 +68,14 @@ def answer_of(number: int) -> Answer:
 
 
 # --- values ---------------------------------------------------------------------------------------
-@value()
-class Barrier:
+class Barrier(Struct, frozen=True, kw_only=True):
     """A catalog view is current if it has ``generation`` and has applied ``index``, or is newer."""
 
     generation: int
     index: int
 
 
-@value()
-class MemberState(Member):
+class MemberState(Member, frozen=True, kw_only=True):
     """A member with the core's view of it. A node outside the list has the storage role."""
 
     is_reachable: bool
@@ -90,8 +86,7 @@ class MemberState(Member):
         return cls(**values, is_reachable=is_reachable)
 
 
-@value()
-class NodeState:
+class NodeState(Struct, frozen=True, kw_only=True):
     """The node's state, which the core sends to its gateways on every change."""
 
     node: NodeId = _NO_NODE

@@ -8,8 +8,10 @@ All ages use this cluster's clock.
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
 from sos.base.features import LEVEL
@@ -42,8 +44,7 @@ _BYTES_MAX: Final = 32 * MIB
 _LEASE_S: Final = 60
 
 
-@dataclass(frozen=True, slots=True)
-class FetchFailure:
+class FetchFailure(Struct, frozen=True):
     cause: str
     has_answered: bool = False  # Whether the source is up, and has refused the request.
 

@@ -2,8 +2,9 @@
 
 import json
 from collections.abc import Iterator
-from dataclasses import replace
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.buckets.leading_slash import copy_slash_obstacle, identities_deny_slash

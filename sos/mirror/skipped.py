@@ -7,8 +7,9 @@ is lost.
 from collections.abc import Iterable
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.names.bucket_names import is_bucket_name
-from sos.base.values import value
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord, SourceState
 from sos.catalog.store.reading.views import View
@@ -28,8 +29,7 @@ _TAKEN: Final = (
 _UNKNOWN: Final = "the source has not said which buckets it withholds: upgrade it if it runs 0.6.0"
 
 
-@value()
-class _Discovery:
+class _Discovery(Struct, frozen=True, kw_only=True):
     """What the last list of the source's buckets showed."""
 
     skipped: tuple[tuple[str, str], ...] = (("", _UNKNOWN),)  # Names and reasons.

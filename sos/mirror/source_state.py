@@ -1,7 +1,8 @@
 """Validates the source's answer that opens a round, and converts it to a stored state."""
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS, SETTINGS

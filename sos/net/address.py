@@ -4,8 +4,9 @@ import re
 from ipaddress import ip_address
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.text.text_input import trim
-from sos.base.values import value
 
 ANY_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104 - compared, not bound
 _LABEL_CHARS_MAX: Final = 63  # RFC 1035 section 2.3.4. Python refuses to resolve longer labels.
@@ -13,8 +14,7 @@ _LOOPBACK_PATTERN: Final = re.compile(r"(127(\.\d+){3}|localhost|\[::1\]):", re.
 _HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9._:%-]+\Z")  # A name, IPv4, or IPv6 with a zone.
 
 
-@value()
-class Address:
+class Address(Struct, frozen=True, kw_only=True):
     """A host and a port. An IPv6 host is stored without the brackets of its text form."""
 
     host: str

@@ -9,12 +9,14 @@ quotes the input, because a mistyped URL can have its password in any part.
 """
 
 import re
-from dataclasses import field, replace
 from enum import StrEnum
 from typing import Final, assert_never
 from urllib.parse import quote, unquote
 
-from sos.base.values import value
+from msgspec import Struct
+from msgspec.structs import replace
+
+from sos.base.text.redaction import repr_without
 from sos.net.address import Address, parse_address
 
 _TOPIC: Final = re.compile(r"(?!\.\.?\Z)[A-Za-z0-9._-]{1,249}")
@@ -58,12 +60,13 @@ _OPTIONS: Final = {
 }
 
 
-@value()
-class Login:
+class Login(Struct, frozen=True, kw_only=True):
     """A user and a password. Raises: ValueError."""
 
-    user: str = field(repr=False)
-    password: str = field(repr=False)
+    user: str
+    password: str
+
+    __repr__ = repr_without("user", "password")
 
     def __post_init__(self) -> None:
         if not self.user or not self.password:
@@ -72,8 +75,7 @@ class Login:
             raise ValueError("the user or the password has a control character")
 
 
-@value()
-class KafkaTopic:
+class KafkaTopic(Struct, frozen=True, kw_only=True):
     """A topic, and the brokers that are asked for its leaders. Raises: ValueError."""
 
     brokers: tuple[Address, ...]
@@ -94,16 +96,17 @@ class KafkaTopic:
             raise ValueError("sasl needs a user and a password")
 
 
-@value()
-class NatsSubject:
+class NatsSubject(Struct, frozen=True, kw_only=True):
     """A subject on a server. Only JetStream confirms a message. Raises: ValueError."""
 
     server: Address
     subject: str
     uses_tls: bool = False
     login: Login | None = None
-    token: str | None = field(default=None, repr=False)
+    token: str | None = None
     uses_jetstream: bool = False
+
+    __repr__ = repr_without("token")
 
     def __post_init__(self) -> None:
         if not _SUBJECT.fullmatch(self.subject):
@@ -117,8 +120,7 @@ class NatsSubject:
             raise ValueError("the token is empty or has a control character")
 
 
-@value()
-class AmqpExchange:
+class AmqpExchange(Struct, frozen=True, kw_only=True):
     """An exchange and a routing key. The exchange "" is the default one. Raises: ValueError."""
 
     server: Address

@@ -1,9 +1,10 @@
 """The keys, certificates and settings that a node uses for mutual TLS. Pure."""
 
-from dataclasses import field
 from typing import NamedTuple
 
-from sos.base.values import value
+from msgspec import Struct
+
+from sos.base.text.redaction import repr_without
 
 
 class Certificates(NamedTuple):
@@ -17,13 +18,14 @@ class Certificates(NamedTuple):
         return "Certificates(...)"
 
 
-@value()
-class TlsState:
+class TlsState(Struct, frozen=True, kw_only=True):
     """Everything that decides how a node connects. The core sends it to its gateways."""
 
     # The cluster key in use, followed by another that is trusted during a rotation.
-    keys: tuple[bytes, ...] = field(repr=False)
+    keys: tuple[bytes, ...]
     is_enabled: bool = True  # False with `--node-tls off`.
     is_required: bool = False  # The cluster refuses plain connections.
     # The operator's certificates, which replace those derived from the keys.
     certificates: Certificates | None = None
+
+    __repr__ = repr_without("keys")

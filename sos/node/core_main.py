@@ -5,9 +5,10 @@ import gc
 import os
 import sys
 from collections.abc import Callable, Coroutine
-from dataclasses import replace
 from functools import partial
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import (

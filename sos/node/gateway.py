@@ -12,9 +12,10 @@ import sys
 import traceback
 from collections.abc import Awaitable
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base import failpoints
 from sos.base.disk_health import HUNG_S
@@ -81,8 +82,7 @@ _SWITCH_INTERVAL_S: Final = 0.0005
 _GC_THRESHOLD: Final = 50_000
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _FrontEnd:
+class _FrontEnd(Struct, frozen=True, kw_only=True):
     """The HTTP side of a gateway, which accepts connections before the cluster is formed."""
 
     settings: S3Settings

@@ -21,13 +21,12 @@ from contextlib import suppress
 from enum import Enum, IntEnum
 from typing import Annotated, Final, assert_never
 
-from msgspec import Meta, ValidationError, convert
+from msgspec import Meta, Struct, ValidationError, convert
 from msgspec.structs import astuple
 
 from sos.base.limits import KIB
 from sos.base.names.node_id import name_of
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.values import value
 from sos.base.wire import Extensible, Id, Node
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
@@ -74,8 +73,7 @@ class Claim(Extensible, frozen=True, kw_only=True):
         return name_of(self.node)
 
 
-@value()
-class Acceptance:
+class Acceptance(Struct, frozen=True, kw_only=True):
     """The last message of a handshake, which opens the connection."""
 
 

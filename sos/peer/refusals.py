@@ -1,11 +1,11 @@
 """The reasons why one node refuses another, each with its remedy. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import replace
 from enum import Enum
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+from msgspec.structs import replace
 
 
 class RefusalCode(Enum):
@@ -122,8 +122,7 @@ _MIRRORED: Final = {
 }
 
 
-@value()
-class Refusal:
+class Refusal(Struct, frozen=True, kw_only=True):
     """A refusal as it is sent on the wire.
 
     ``detail`` depends on the code. For a stale connection it is the number that the dialer must

@@ -4,6 +4,8 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import Enum
 from typing import Protocol
 
+from msgspec import Struct
+
 from sos.base.errors import EXIT_DAMAGE, StartRefused
 from sos.base.limits import (
     COMMIT_S_MAX,
@@ -18,7 +20,6 @@ from sos.base.limits import (
     RAFT_BATCH_BYTES,
     READ_BARRIER_S_MAX,
 )
-from sos.base.values import value
 from sos.raft.steps import Worker
 
 NodeId = str  # "name@incarnation" (docs/internals/raft.md, Node identity)
@@ -32,8 +33,7 @@ class EntryKind(Enum):
     MEMBERS = 2
 
 
-@value()
-class LogEntry:
+class LogEntry(Struct, frozen=True, kw_only=True):
     """A committed entry. ``payload`` includes the kind byte, and is empty for a no-op."""
 
     index: int
@@ -206,8 +206,7 @@ class RefusedReason(Enum):
     MEMBERS_RULE = "members_rule"  # ``check_change`` rejected the member list.
 
 
-@value()
-class Applied:
+class Applied(Struct, frozen=True, kw_only=True):
     """The proposal is durable on a quorum and applied here. ``result`` is the state machine's."""
 
     index: int
@@ -215,15 +214,13 @@ class Applied:
     result: object
 
 
-@value()
-class Refused:
+class Refused(Struct, frozen=True, kw_only=True):
     """The proposal was not applied and never will be, so proposing it again is safe."""
 
     reason: RefusedReason
 
 
-@value()
-class Unknown:
+class Unknown(Struct, frozen=True, kw_only=True):
     """The proposal may be applied, now or later. A retry must use the same request id."""
 
 
@@ -239,8 +236,7 @@ class LogDetached(StartRefused):
         super().__init__(message, exit_code=EXIT_DAMAGE)
 
 
-@value()
-class RaftSettings:
+class RaftSettings(Struct, frozen=True, kw_only=True):
     """Timeouts and limits of a Raft node. Tests use small values."""
 
     election_s_min: float = ELECTION_S_MIN
@@ -279,8 +275,7 @@ class RaftSettings:
     uncommitted_entries_max: int = 2 * PROPOSALS_QUEUED_MAX
 
 
-@value()
-class PeerStatus:
+class PeerStatus(Struct, frozen=True, kw_only=True):
     """This node's view of one peer. Only a leader knows ``match_index`` and ``heard_s_ago``."""
 
     node: NodeId

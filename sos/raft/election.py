@@ -10,7 +10,8 @@ waits. A leadership transfer skips the pre-vote.
 """
 
 from collections.abc import Callable, Set
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
@@ -20,8 +21,7 @@ from sos.raft.engine import RaftEngine
 from sos.raft.membership import Membership
 
 
-@dataclass(slots=True)
-class PreVoteRound:
+class PreVoteRound(Struct):
     """The grants that a candidate has collected in one pre-vote round of ``round_s`` seconds."""
 
     round_s: float
@@ -30,7 +30,7 @@ class PreVoteRound:
     term: int = 0
     _started_s: float = float("-inf")
     _sent_s: float = float("-inf")
-    _granted: set[str] = field(default_factory=set)
+    _granted: set[str] = set()
 
     def due(
         self, *, now_s: float, term: int, voters: Set[str], self_node: str, needs_all: bool = False

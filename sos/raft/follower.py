@@ -9,8 +9,9 @@ from bisect import bisect_left
 from collections.abc import Collection
 from typing import Final, assert_never
 
+from msgspec import Struct
+
 from sos.base.errors import MajorityLostWrites
-from sos.base.values import value
 from sos.raft import messages as m
 from sos.raft.api import Log, LogView, NodeId
 from sos.raft.election import Election
@@ -22,20 +23,17 @@ from sos.raft.membership import Membership
 NEAR_ENTRIES: Final = 1024
 
 
-@value(kw_only=False)
-class Rejected:
+class Rejected(Struct, frozen=True):
     """The preceding entry does not match, so the leader must retry from an earlier index."""
 
 
-@value(kw_only=False)
-class Matched:
+class Matched(Struct, frozen=True):
     """The log already has all of the entries, up to ``last_index``."""
 
     last_index: int
 
 
-@value(kw_only=False)
-class Fresh:
+class Fresh(Struct, frozen=True):
     """The log has the first ``skip`` commands of the append, and the rest are new.
 
     ``truncates`` is True if the new entries replace conflicting ones.
@@ -48,8 +46,7 @@ class Fresh:
     last_index: int
 
 
-@value(kw_only=False)
-class WouldTruncateCommitted:
+class WouldTruncateCommitted(Struct, frozen=True):
     """The append would replace a committed entry. That breaks Raft's safety, so the node stops."""
 
     index: int

@@ -8,24 +8,23 @@ the followers' sync and the leader's.
 """
 
 from collections import deque
-from dataclasses import dataclass
 from math import inf
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.disk_health import LongestWait, is_leader_overdue, is_stalled
 
 _BATCHES_MAX: Final = 4096
 
 
-@dataclass(slots=True)
-class _Batch:
+class _Batch(Struct):
     last_index: int
     at_s: float
     own_s: float = inf  # How long the leader's own sync took, at most.
 
 
-@dataclass(slots=True)
-class OverdueSync:
+class OverdueSync(Struct):
     """The entry whose sync made a leader hand over, and the latest leader since then."""
 
     index: int

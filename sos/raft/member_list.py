@@ -6,17 +6,17 @@ identified by ``name@incarnation``, never by name alone.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
 from enum import Enum
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.names.node_id import NODE_ID
 from sos.base.names.roles import Role
-from sos.base.values import value
 from sos.catalog.schema.model import Member
 
 
-@value()
-class MemberList:
+class MemberList(Struct, frozen=True, kw_only=True):
     """All members, sorted by node id. ``epoch`` is from the last `sos recover`, or 0."""
 
     members: tuple[Member, ...]
@@ -123,8 +123,7 @@ def check_change(
     return None if len(changed) == 1 else ChangeRefusal.NOT_ONE_MEMBER
 
 
-@dataclass(slots=True)
-class ListHistory:
+class ListHistory(Struct):
     """The state machine's member list, followed by the lists in entries that are not applied yet.
 
     ``recovered`` is the survivor list from `sos recover`. Until an entry records it, it overrides
@@ -134,7 +133,7 @@ class ListHistory:
     base_index: int
     base: MemberList
     recovered: MemberList | None = None
-    _appended: list[tuple[int, MemberList]] = field(default_factory=list)
+    _appended: list[tuple[int, MemberList]] = []
 
     @property
     def effective(self) -> MemberList:

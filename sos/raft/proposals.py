@@ -4,10 +4,11 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.failpoints import hit
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
-from sos.base.values import value
 from sos.raft.api import (
     Applied,
     Entry,
@@ -25,8 +26,7 @@ from sos.raft.membership import Membership
 PROPOSED_KINDS: Final = {kind.value: kind for kind in EntryKind if kind is not EntryKind.NOOP}
 
 
-@value(kw_only=False)
-class _Waiting:
+class _Waiting(Struct, frozen=True):
     """A proposal that is in the log and waits to be applied."""
 
     term: int

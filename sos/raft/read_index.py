@@ -11,12 +11,12 @@ and the leader form a quorum and no round is needed.
 """
 
 from collections.abc import Callable, Set
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
-from sos.base.values import value
 from sos.raft import messages as m
 from sos.raft.api import BarrierDone, RaftSettings
 from sos.raft.engine import RaftEngine
@@ -26,26 +26,24 @@ RETRY_S: Final = 0.25  # An unanswered request or round is repeated after this t
 PAUSE_S: Final = 0.02
 
 
-@dataclass(slots=True)
-class _Round[Waiter]:
+class _Round[Waiter](Struct):
     seq: int
     term: int
     index: int
     asked_s: float
     waiters: list[Waiter]
-    confirmed: set[str] = field(default_factory=set)
+    confirmed: set[str] = set()
 
 
-@dataclass(slots=True)
-class ReadRounds[Waiter]:
+class ReadRounds[Waiter](Struct):
     """The leader's confirmation rounds. Waiters that arrived before a round started share it."""
 
     # Starts at a random value, so that a reply to a round from before a restart cannot match.
     seq: int
     # After this long without a quorum, the round is repeated or the next one starts.
     retry_s: float
-    _waiting: list[Waiter] = field(default_factory=list)
-    _rounds: list[_Round[Waiter]] = field(default_factory=list)
+    _waiting: list[Waiter] = []
+    _rounds: list[_Round[Waiter]] = []
 
     def add(self, waiter: Waiter) -> None:
         self._waiting.append(waiter)
@@ -115,16 +113,14 @@ class ReadRounds[Waiter]:
         return late
 
 
-@value(kw_only=False)
-class LocalBarrier:
+class LocalBarrier(Struct, frozen=True):
     """A caller on this node. It receives None at ``deadline_s``."""
 
     done: Callable[[int | None], None]
     deadline_s: float
 
 
-@value(kw_only=False)
-class RemoteBarrier:
+class RemoteBarrier(Struct, frozen=True):
     """A peer's request number ``seq``. The peer has its own deadline and retries."""
 
     node: str
@@ -132,16 +128,15 @@ class RemoteBarrier:
     deadline_s: float
 
 
-@dataclass(slots=True)
-class ReadIndexRequests:
+class ReadIndexRequests(Struct):
     """A follower's read index requests. One request at a time serves all waiters."""
 
     seq: int  # Starts at a random value, as in ``ReadRounds``.
     retry_s: float
     pause_s: float  # The delay after a rejection, which keeps retries from spinning.
-    _waiting: list[LocalBarrier] = field(default_factory=list)
+    _waiting: list[LocalBarrier] = []
     # Each waiter with the number of the first request that was sent after it arrived.
-    _asked: list[tuple[int, LocalBarrier]] = field(default_factory=list)
+    _asked: list[tuple[int, LocalBarrier]] = []
     _not_before_s: float = float("-inf")
     _retry_at_s: float = float("inf")
     _term: int = 0  # The term of the leader that the requests go to.

@@ -11,9 +11,10 @@ sends the missing entries right after a read index.
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from math import inf
 from typing import Final
+
+from msgspec import Struct, field
 
 from sos.base.timing.clock import Clock
 from sos.raft.api import Entry, Log, NodeId, RaftSettings
@@ -28,8 +29,7 @@ _ROUNDING_S: Final = 1e-4  # A timer that fires less than this early is not set 
 _NODES_PER_TICK: Final = 4
 
 
-@dataclass(slots=True)
-class _Peer:
+class _Peer(Struct):
     """The replication state of one peer.
 
     After a rejection or a reconnect the peer is ``probing``: it gets only heartbeats until it
@@ -244,8 +244,7 @@ class Replicator:
         return self._frame
 
 
-@dataclass(slots=True)
-class _Deadlines:
+class _Deadlines(Struct):
     """When a node is due. ``batch_s`` applies only while the node lacks committed entries."""
 
     heartbeat_s: float = -inf

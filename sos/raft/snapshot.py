@@ -6,14 +6,14 @@ receiver's log contains, and it then discards acknowledged entries after the sna
 
 from enum import Enum
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.raft.api import LogDetached, LogView
 
 type BoundaryEntry = tuple[bytes, int, int]  # (command, index, term)
 
 
-@value()
-class SnapshotPoint:
+class SnapshotPoint(Struct, frozen=True, kw_only=True):
     """The log position of a snapshot at index S. Entries S-1 and S are sent with the snapshot."""
 
     index: int

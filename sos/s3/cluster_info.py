@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.names.kms_key import KmsKey
-from sos.base.values import value
 from sos.catalog.schema.model import NOBODY, AccountId, FormationRecord, Stored, VersionNumber
 from sos.catalog.store.reading.views import View
 from sos.s3.protocol.copy_source import CopySource
@@ -17,8 +18,7 @@ from sos.service.encryption.key_requests import EncryptionRequest
 _ANONYMOUS_ID: Final = AccountId("65a011a29cdf8ec533ec3d1ccaae921c")
 
 
-@value()
-class ClusterConstants:
+class ClusterConstants(Struct, frozen=True, kw_only=True):
     """The values that are fixed when the cluster is formed."""
 
     owner_id: str

@@ -2,8 +2,9 @@
 
 from collections.abc import Awaitable, Coroutine
 from contextlib import suppress
-from dataclasses import replace
 from typing import Any, Final, NoReturn
+
+from msgspec.structs import replace
 
 from sos.base.errors import Unavailable
 from sos.base.timing.clock import Clock

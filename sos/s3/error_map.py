@@ -5,6 +5,8 @@ The messages reveal no internals, such as node addresses or file names.
 
 from typing import Final, assert_never
 
+from msgspec import Struct
+
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import (
     BodyDoesNotFit,
@@ -26,7 +28,6 @@ from sos.base.features import StorageClassNotEnabled
 from sos.base.limits import MULTIPART_BYTES_MAX
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
-from sos.base.values import value
 from sos.catalog.schema.results import Rejection
 from sos.s3.errors import (
     AccessDenied,
@@ -158,8 +159,7 @@ def _cause_and_advice(error: Unavailable) -> tuple[str, str]:
             return "The request cannot be served now; the node's log says why", "Please try again"
 
 
-@value()
-class Subject:
+class Subject(Struct, frozen=True, kw_only=True):
     """The resources that a rejected command addressed. They fill the fields of the S3 error."""
 
     bucket: str = ""

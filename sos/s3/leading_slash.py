@@ -6,8 +6,9 @@ MinIO, prefixes and markers stay as they were sent.
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.names.leading_slash import without_leading_slash
 from sos.catalog.schema.transaction import CopyKey

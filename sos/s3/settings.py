@@ -1,11 +1,11 @@
 """The settings that change how the S3 port parses and answers requests. Pure."""
 
+from msgspec import Struct
+
 from sos.base.names.kms_key import DEFAULT_KMS_KEY, KmsKey
-from sos.base.values import value
 
 
-@value()
-class S3Settings:
+class S3Settings(Struct, frozen=True, kw_only=True):
     """The ``s3.*`` settings. ``domains`` are in lower case and have no port."""
 
     region: str = "us-east-1"

@@ -2,8 +2,9 @@
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.limits import KIB
 from sos.base.reporting.trace import LEASE_S, TRACES_MAX, Batch, Poll
@@ -17,12 +18,11 @@ _NODE_BYTES_MAX: Final = 512 * KIB
 _encode: Final = json.JSONEncoder(separators=(",", ":")).encode
 
 
-@dataclass(slots=True)
-class _Recording:
+class _Recording(Struct):
     id: str
     poll: Poll
     matched: int = 0
-    lines: list[str] = field(default_factory=list)  # ASCII
+    lines: list[str] = []  # ASCII
     size_bytes: int = 0
 
 

@@ -11,8 +11,9 @@ removes one that has ended.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import BodyDoesNotFit, NodeFull, StorageFull, Unavailable
 from sos.base.limits import BODY_IDLE_S_MAX, INLINE_BYTES_MAX
@@ -33,16 +34,14 @@ DURATION_S_MIN: Final = 30.0
 CHECK_S: Final = 10.0
 
 
-@dataclass(slots=True)
-class _Series:
+class _Series(Struct):
     began_at: float
     last_at: float = 0.0
     count: int = 0
     has_inline: bool = False  # An inline body was refused too.
 
 
-@dataclass(slots=True)
-class _Running:
+class _Running(Struct):
     body: RequestBody
     began_at: float
     seen_bytes: int | None = None  # At the previous check.

@@ -3,9 +3,10 @@
 from concurrent.futures import Executor
 from typing import Self
 
+from msgspec import Struct
+
 from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.values import value
 from sos.blob.quorum_writer import BlobWriter
 from sos.blob.reader import BlobReader
 from sos.config.master_key import MasterKeys
@@ -30,8 +31,7 @@ from sos.service.replicas.peers import MemberAddresses
 from sos.service.replicas.placed_writer import PlacedWriter
 
 
-@value()
-class Services:
+class Services(Struct, frozen=True, kw_only=True):
     """The services that the S3 handlers call, and the factory of the sessions that they take."""
 
     sessions: SessionFactory

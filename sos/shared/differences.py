@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
 
 
 class Consequence(Enum):
@@ -24,8 +24,7 @@ OUTDATED_RIGHTS: Final = "outdated_rights"
 AspectDifference = tuple[str, Consequence, str]  # The aspect, the consequence and the message.
 
 
-@value()
-class ProtectionDifference:
+class ProtectionDifference(Struct, frozen=True, kw_only=True):
     """One aspect in which ``bucket`` differs from the bucket that it was made from."""
 
     bucket: str  # "" if the difference concerns every bucket.

@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.shared.since import StoredEnum
 
 DAY_MS: Final = 24 * 3600 * 1000
@@ -18,8 +19,7 @@ class FilterForm(StoredEnum):
     EMPTY = 4  # An empty ``Filter``.
 
 
-@value()
-class LifecycleRule:
+class LifecycleRule(Struct, frozen=True, kw_only=True):
     """One lifecycle rule. None means not specified. Size limits are exclusive and in bytes."""
 
     name: str

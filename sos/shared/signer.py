@@ -5,11 +5,12 @@ Source: IAM User Guide, "Create a signed AWS API request".
 
 import hashlib
 from collections.abc import Mapping, Sequence
-from dataclasses import field
 from typing import Final
 from urllib.parse import quote
 
-from sos.base.values import value
+from msgspec import Struct
+
+from sos.base.text.redaction import repr_without
 from sos.shared.dates import format_iso
 from sos.shared.signing_keys import ALGORITHM, UNSIGNED_PAYLOAD, SigningKeys
 
@@ -18,13 +19,14 @@ Query = Sequence[tuple[str, str]]  # names and values that are not percent-encod
 _DATE_CHARS: Final = len("YYYYMMDD")
 
 
-@value(kw_only=False)
-class Credentials:
+class Credentials(Struct, frozen=True):
     """An access key and its secret. Temporary credentials also have a session token."""
 
     access_key: str
-    secret_key: str = field(repr=False)
-    session_token: str = field(default="", repr=False)
+    secret_key: str
+    session_token: str = ""
+
+    __repr__ = repr_without("secret_key", "session_token")
 
 
 def object_path(bucket: str = "", key: str = "") -> str:

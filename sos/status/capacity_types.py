@@ -10,7 +10,6 @@ from msgspec import Struct
 
 from sos.base.reporting.refused_uploads import RefusedUploads
 from sos.base.text.durations import approximate_duration
-from sos.base.values import value
 from sos.shared.redundancy import ERASURE_AFTER_DEFAULT_S, Scheme, parse_scheme
 
 _MIB: Final = 1 << 20
@@ -220,8 +219,7 @@ def _failures(count: int, noun: str) -> str:
     return f"{count or 'no'} further {noun} failure{'s' if count > 1 else ''}"
 
 
-@value()
-class DrainRow:
+class DrainRow(Struct, frozen=True, kw_only=True):
     """The progress of a drain since it began, or since the node last started."""
 
     blobs_done: int
@@ -232,8 +230,7 @@ class DrainRow:
     waiting_for: str  # Empty unless something holds the drain up.
 
 
-@value()
-class DiskRow:
+class DiskRow(Struct, frozen=True, kw_only=True):
     """One blob directory. The sizes are those of its file system."""
 
     path: str

@@ -5,9 +5,10 @@ The plan follows from the status alone, so an interrupted retirement continues w
 
 from collections.abc import Sequence
 
+from msgspec import Struct
+
 from sos.base.errors import Conflict
 from sos.base.text.units import format_bytes
-from sos.base.values import value
 from sos.shared.redundancy import Scheme, parse_scheme
 from sos.status.drive_plan import REPLICAS, default_scheme, promotions
 from sos.status.shared_disks import room_by_member
@@ -15,8 +16,7 @@ from sos.status.spares import only_working
 from sos.status.status_types import ClusterStatus, MemberStatus
 
 
-@value()
-class Retirement:
+class Retirement(Struct, frozen=True, kw_only=True):
     drives_left: int
     roles: list[tuple[str, str]]  # "promote" or "demote" with a name, in the order of execution.
     settings: dict[str, int | str]  # The new "replicas" and "erasure", if they change.

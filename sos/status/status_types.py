@@ -15,7 +15,6 @@ from sos.base.disk_health import DiskClass, classify, spare_silent_s_max
 from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.reporting.status_warnings import StatusWarning, from_released_text
 from sos.base.text.durations import describe_duration
-from sos.base.values import value
 from sos.status.capacity_types import (
     BlobDisk,
     FailureTolerance,
@@ -234,8 +233,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True):
     total: int
 
 
-@value(kw_only=False)
-class Pending:
+class Pending(Struct, frozen=True):
     """Unfinished work, as `sos task list` shows it."""
 
     id: str

@@ -12,8 +12,9 @@ can add a file behind the pass.
 import asyncio
 from collections.abc import Callable
 from contextlib import aclosing, suppress
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import Corruption, DiskFull, Unavailable
 from sos.base.limits import RESYNC_BLOB_BYTES
@@ -30,8 +31,7 @@ from sos.link.jobs import Job, Report
 _STEP_S: Final = 1.0  # A step ends after this time, so that the core sees progress.
 
 
-@dataclass(slots=True)
-class MoveStep:
+class MoveStep(Struct):
     """The result of one step of a pass over a disk."""
 
     after: str | None = None  # Where the next step continues. None at the end of the pass.

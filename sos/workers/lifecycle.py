@@ -9,10 +9,11 @@ leader.
 import asyncio
 from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import aclosing
-from dataclasses import replace
 from functools import partial
 from hashlib import sha256
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.reporting.telemetry import log

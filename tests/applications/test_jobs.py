@@ -3,7 +3,8 @@
 import json
 import re
 from contextlib import ExitStack, closing
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 
 import boto3
 import pytest

@@ -5,7 +5,7 @@ import hashlib
 import itertools
 import json
 import time
-from dataclasses import replace
+from copy import replace
 from email.header import decode_header, make_header
 from urllib.parse import urlsplit
 

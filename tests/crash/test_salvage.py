@@ -8,7 +8,7 @@ import shutil
 import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack, closing
-from dataclasses import replace
+from copy import replace
 from functools import partial
 from pathlib import Path
 

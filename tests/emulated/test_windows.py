@@ -6,7 +6,7 @@ import shutil
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
-from dataclasses import replace
+from copy import replace
 from itertools import count
 from pathlib import Path
 

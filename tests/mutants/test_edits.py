@@ -1,7 +1,7 @@
 """Tests of the pattern syntax and of the errors for edits that do not apply."""
 
 import ast
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

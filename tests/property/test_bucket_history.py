@@ -3,7 +3,7 @@
 Batches are tiny, and the steps of tasks, trimming and key rotation interleave with the writes.
 """
 
-from dataclasses import replace
+from copy import replace
 from itertools import count
 from pathlib import Path
 from random import Random

@@ -1,7 +1,7 @@
 """No command can stop the cluster: anything that decodes can be applied to any state."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 

@@ -1,6 +1,7 @@
 """Compares versioning with a small model: per key, a list of versions with the newest last."""
 
-from dataclasses import dataclass, field, replace
+from copy import replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 

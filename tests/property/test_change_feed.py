@@ -1,6 +1,6 @@
 """Replaying the change feed gives the bucket, after every rule and in every versioning state."""
 
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 

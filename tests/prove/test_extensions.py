@@ -3,7 +3,7 @@
 import asyncio
 import json
 import ssl
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from rich.console import Console

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from dataclasses import replace
+from copy import replace
 
 from sos.tools.checkers.prove.client import Credentials
 from sos.tools.checkers.prove.explanation import explain_finding

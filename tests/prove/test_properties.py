@@ -1,6 +1,6 @@
 """Tests that a violation is attributed to the right property, and never to a correct response."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.tools.checkers.prove.history import Kind, Op
 from sos.tools.checkers.prove.linearizability import find_culprit

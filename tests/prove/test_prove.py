@@ -5,7 +5,7 @@ violation for a correct store.
 import asyncio
 import ssl
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 from functools import partial
 
 import pytest

@@ -1,7 +1,7 @@
 """Tests that uninformative responses and unchecked histories never yield the verdict "held"."""
 
 from collections import Counter
-from dataclasses import replace
+from copy import replace
 from functools import partial
 from typing import Any
 

@@ -7,7 +7,7 @@ races with a PUT.
 import asyncio
 import os
 from contextlib import aclosing, closing
-from dataclasses import replace
+from copy import replace
 from functools import partial
 from typing import Any, Final
 

@@ -1,7 +1,7 @@
 """Raft while its journal and apply run in threads. Each tick also checks the order of indexes."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from functools import partial
 
 import pytest

@@ -1,7 +1,7 @@
 """Simulated nodes with high latency, from a long-distance link or from slow disks."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from typing import Final
 
 from tests.support.crash.calls import PATHS, Run

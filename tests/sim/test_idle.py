@@ -1,7 +1,7 @@
 """An idle cluster with the real periods of its background work writes nothing."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,7 +1,7 @@
 """An idle core does little, and still reacts promptly."""
 
 from collections import Counter
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

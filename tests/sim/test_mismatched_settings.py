@@ -1,6 +1,6 @@
 """Simulated nodes that were started with different settings."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.status.doctor.diagnosis import diagnose
 from tests.support.crash.calls import Run

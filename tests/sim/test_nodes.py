@@ -1,7 +1,7 @@
 """Random and scripted faults on whole nodes. ``test_seeds.py`` has further random seeds."""
 
 import sys
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from typing import Any, Final
 

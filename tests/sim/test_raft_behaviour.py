@@ -1,7 +1,7 @@
 """Fixed schedules that check the Raft engine's behaviour in specific situations."""
 
 import errno
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

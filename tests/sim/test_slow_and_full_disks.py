@@ -2,7 +2,7 @@
 
 import errno
 import os
-from dataclasses import replace
+from copy import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final

@@ -6,7 +6,8 @@ schedule reproduces that defect. See ``sos.raft.engine``.
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from typing import Any
 
 import pytest

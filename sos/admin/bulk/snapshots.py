@@ -16,10 +16,11 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
 from math import ceil
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from sos.admin.bulk.server import BulkCall
 from sos.admin.bulk.snapshot_stream import NoSpace, stream_snapshot
@@ -54,8 +55,7 @@ class Gone(Refusal):
         super().__init__("the node no longer has the snapshot of its catalog")
 
 
-@dataclass(slots=True)
-class _OpenFile:
+class _OpenFile(Struct):
     file: SnapshotFile
     closer: ExitStack
     user_count: int = 0

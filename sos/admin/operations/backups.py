@@ -10,7 +10,6 @@ from sos.admin.operations.declaration import Audit, Changed, Empty, NoArguments,
 from sos.admin.operations.resources import PUT_LIFECYCLE, Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import text_form
-from sos.base.values import value
 
 _HoldId = Annotated[
     str, text_form("[0-9a-f]{32}", "32 hexadecimal digits", description="The id of the hold.")
@@ -54,8 +53,7 @@ class Resumption(Struct, frozen=True, forbid_unknown_fields=True):
     reason: Annotated[_Reason | None, Meta(description="End only a pause with this reason.")] = None
 
 
-@value()
-class PauseRow:
+class PauseRow(Struct, frozen=True, kw_only=True):
     """A pause of lifecycle rules. ``name`` is the bucket, or empty for the whole cluster."""
 
     name: str
@@ -64,8 +62,7 @@ class PauseRow:
     is_idle: bool = False  # SOS set the pause as a precaution, and there is no rule to pause.
 
 
-@value()
-class HoldRow:
+class HoldRow(Struct, frozen=True, kw_only=True):
     """A hold on garbage collection."""
 
     hold: str

@@ -18,7 +18,6 @@ from sos.admin.operations.resources import (
 )
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import text_form
-from sos.base.values import value
 from sos.shared.events import KEEP_MAX_S
 
 _Name = Annotated[str, Meta(min_length=1, max_length=63, description="The name of the bucket.")]
@@ -38,8 +37,7 @@ class NewBucket(Struct, frozen=True, forbid_unknown_fields=True):
 _Digits = Annotated[str, text_form("[0-9]{1,19}", "1 to 19 digits")]
 
 
-@value()
-class DeletionPosition:
+class DeletionPosition(Struct, frozen=True, kw_only=True):
     """How far the deletion of a bucket has come. The client returns it with its next request."""
 
     bucket_id: _Digits
@@ -91,16 +89,14 @@ class NewFeed(Struct, frozen=True, forbid_unknown_fields=True):
     ] = None
 
 
-@value()
-class QuotaRow:
+class QuotaRow(Struct, frozen=True, kw_only=True):
     """The limits of a bucket. None means no limit."""
 
     bytes: int | None
     objects: int | None
 
 
-@value()
-class FeedRow:
+class FeedRow(Struct, frozen=True, kw_only=True):
     """Why a bucket records its changes, and the times of the events that it keeps."""
 
     is_enabled: bool = False
@@ -111,8 +107,7 @@ class FeedRow:
     newest_event: str | None = None
 
 
-@value()
-class BucketRow:
+class BucketRow(Struct, frozen=True, kw_only=True):
     """A bucket with its usage. docs/reference/admin-api.md describes the fields."""
 
     name: str
@@ -148,8 +143,7 @@ class BucketRow:
     is_lifecycle_pause_idle: bool = False  # The pause is a precaution, and there is no rule.
 
 
-@value()
-class DeletionProgress:
+class DeletionProgress(Struct, frozen=True, kw_only=True):
     """The state of a bucket's deletion. ``left`` counts versions and delete markers."""
 
     state: Literal["checking", "deleting", "deleted"]
@@ -158,8 +152,7 @@ class DeletionProgress:
     name: str
 
 
-@value()
-class NamedFeed(FeedRow):
+class NamedFeed(FeedRow, frozen=True, kw_only=True):
     name: str
 
 

@@ -9,7 +9,6 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation, Started
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import text_form
-from sos.base.values import value
 
 # A compacting node applies no entries, so it may be unable to pass a read barrier.
 _WHILE_COMPACTING: Final = AuthPolicy(barrier=Barrier.BEST_EFFORT)
@@ -34,8 +33,7 @@ class StartCompaction(Struct, frozen=True, forbid_unknown_fields=True):
     ]
 
 
-@value()
-class CompactionRow:
+class CompactionRow(Struct, frozen=True, kw_only=True):
     """A member's compaction. The last three fields describe the last one that ended."""
 
     name: str

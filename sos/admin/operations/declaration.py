@@ -2,7 +2,6 @@
 
 import enum
 import json
-from dataclasses import dataclass
 from typing import Annotated, Final
 
 import msgspec
@@ -14,7 +13,6 @@ from sos.admin.operations.resources import OnBuckets
 from sos.admin.operations.sealed_fields import seal_fields, unseal_fields
 from sos.base.names.admin_actions import Admin
 from sos.base.text.validation import in_words
-from sos.base.values import value
 
 _ID_BYTES_MAX: Final = 256  # short enough for a catalog lookup
 
@@ -35,8 +33,7 @@ class DirectoryAccess(enum.Enum):
     ALWAYS = enum.auto()
 
 
-@value()
-class AuthPolicy:
+class AuthPolicy(Struct, frozen=True, kw_only=True):
     """How a route authenticates its requests. Every route accepts the root secret key."""
 
     barrier: Barrier = Barrier.REQUIRED
@@ -48,8 +45,7 @@ class AuthPolicy:
 DEFAULT_AUTH: Final = AuthPolicy()
 
 
-@value(kw_only=False)
-class Audit:
+class Audit(Struct, frozen=True):
     """What the audit log records for a route. The listed fields must never hold a secret."""
 
     action: str
@@ -60,8 +56,7 @@ class Audit:
     final_states: tuple[str, ...] = ()  # A result with such a ``state`` is logged every time.
 
 
-@dataclass(frozen=True, slots=True)
-class Operation[Body, Reply]:
+class Operation[Body, Reply](Struct, frozen=True):
     """An operation whose requests are signed and logged, and whose replies are sealed."""
 
     method: str

@@ -16,7 +16,6 @@ from sos.admin.operations.declaration import (
     Page,
 )
 from sos.base.names.admin_actions import Admin
-from sos.base.values import value
 from sos.shared.grant_pairs import check_pairs
 
 _NAME_CHARS_MAX: Final = 64
@@ -107,8 +106,7 @@ class NewAccount(Struct, frozen=True):
             )
 
 
-@value()
-class AccountRow:
+class AccountRow(Struct, frozen=True, kw_only=True):
     """An account with the three identifiers that clients may use for it."""
 
     name: str

@@ -15,7 +15,6 @@ from sos.admin.operations.declaration import (
     Operation,
 )
 from sos.base.names.admin_actions import Admin
-from sos.base.values import value
 from sos.shared.redundancy import AWAY_MAX_S, ERASURE_AFTER_DEFAULT_S
 from sos.status.clock_types import DoubtedJump, DueCounts
 
@@ -49,8 +48,7 @@ class NewErasureAge(Struct, frozen=True, forbid_unknown_fields=True):
     ]
 
 
-@value()
-class Replication:
+class Replication(Struct, frozen=True, kw_only=True):
     """The replication settings, and the losses that they survive on the current members."""
 
     replicas: int | Literal["all"]
@@ -75,8 +73,7 @@ class Replication:
     survives: int = 0  # lost nodes, for all blobs and the catalog
 
 
-@value()
-class ErasureChange:
+class ErasureChange(Struct, frozen=True, kw_only=True):
     """A change of the erasure scheme, and its effect on the blobs that exist."""
 
     before: Replication

@@ -4,7 +4,7 @@ import enum
 from collections.abc import Mapping
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
 
 LIST: Final = ("s3:ListBucket",)
 PUT_POLICY: Final = ("s3:PutBucketPolicy",)
@@ -25,8 +25,7 @@ class Lookup(enum.Enum):
     TASK = "a bucket of the task"
 
 
-@value(kw_only=False)
-class OnBuckets:
+class OnBuckets(Struct, frozen=True):
     """An explicit Deny of one of the actions on one of the buckets refuses an administrator."""
 
     lookup: Lookup

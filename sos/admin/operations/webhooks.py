@@ -1,7 +1,6 @@
 """Operations that register the targets of event notifications."""
 
 import re
-from dataclasses import field
 from typing import Annotated, Final
 from urllib.parse import urlsplit
 
@@ -12,7 +11,6 @@ from sos.admin.operations.declaration import Audit, NoArguments, Operation
 from sos.admin.operations.resources import PUT_NOTIFICATION, Lookup, OnBuckets
 from sos.base.names.admin_actions import Admin
 from sos.base.text.base64_text import decode_base64
-from sos.base.values import value
 from sos.net.queue_urls import QUEUE_SCHEMES, broker_of, parse_queue_url, public_url
 from sos.shared.events import SECRET_PREFIX, WEBHOOK_NAME
 
@@ -144,8 +142,7 @@ def origin_of(url: str) -> str:
     return f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
 
 
-@value()
-class WebhookRow:
+class WebhookRow(Struct, frozen=True, kw_only=True):
     """A webhook and the buckets that name it. ``origin`` is the public part of its URL."""
 
     name: str
@@ -159,12 +156,11 @@ class WebhookRow:
     skipped: int = 0
     has_auth_token: bool = False
     # The event types that its rules name and that SOS does not have.
-    never_fires: list[str] = field(default_factory=list)
+    never_fires: list[str] = []
     warning: str | None = None  # How the target can lose events that count as delivered.
 
 
-@value()
-class AddedWebhook:
+class AddedWebhook(Struct, frozen=True, kw_only=True):
     """A new webhook with its signing secret, which is None if the old one was kept."""
 
     name: str

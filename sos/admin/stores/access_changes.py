@@ -4,11 +4,11 @@ No IAM action needs a case here. ``effects`` then checks each change against the
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from msgspec import structs
+from msgspec import Struct, structs
+from msgspec.structs import replace
 
 from sos.admin.stores.rights import suspension
 from sos.catalog.rules.security.identity_reader import IdentityReader
@@ -43,20 +43,18 @@ _PERSONAL_KEYS: Final = ("aws:userid", "aws:username", "aws:principalarn")
 _Attached = tuple[str, Policy]  # The text names the group that has the policy, or is "".
 
 
-@dataclass(frozen=True, slots=True)
-class Subject:
+class Subject(Struct, frozen=True):
     """The user, group, role, key or people whose rights have changed."""
 
     label: str  # such as "the user ann"
     principal: Principal
     suspension: str = ""  # why the subject can do nothing at all
-    groups: Mapping[str, str] = field(default_factory=dict)  # by the name of a policy that they add
+    groups: Mapping[str, str] = {}  # by the name of a policy that they add
     members: tuple[Subject, ...] = ()  # the first members of a group
     is_user: bool = False  # Only a user can assume a role.
 
 
-@dataclass(frozen=True, slots=True)
-class AccessChange:
+class AccessChange(Struct, frozen=True):
     subject: Subject
     granted: Sequence[Right] = ()
     removed: Sequence[Right] = ()

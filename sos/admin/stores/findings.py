@@ -6,9 +6,10 @@ This module imports the policy language and aiohttp, so the core loads it on fir
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.names.kms_key import KmsKey
 from sos.base.reporting.log_text import printable

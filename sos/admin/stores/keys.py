@@ -1,14 +1,15 @@
 """Manages accounts and access keys through the Raft log, for `sos account` and `sos key`."""
 
 import re
-from dataclasses import replace
 from typing import NamedTuple, TypedDict
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.keys import AccountRow
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.values import value
 from sos.catalog.rules.security.access_keys import recorded_creator
 from sos.catalog.schema.commands import (
     CreateAccessKey,
@@ -47,8 +48,7 @@ class KeyPair(NamedTuple):
     secret_key: str
 
 
-@value()
-class ManagedKey:
+class ManagedKey(Struct, frozen=True, kw_only=True):
     """What a listing adds for a key that policies govern."""
 
     user: str  # the owner's name, or "" if the key acts for its account
@@ -56,8 +56,7 @@ class ManagedKey:
     has_policy: bool
 
 
-@value()
-class KeyRow:
+class KeyRow(Struct, frozen=True, kw_only=True):
     """An access key in a listing, without its secret."""
 
     access_key: str
@@ -76,8 +75,7 @@ class KeyRow:
     managed: ManagedKey | None = None
 
 
-@value()
-class KeyLimits:
+class KeyLimits(Struct, frozen=True, kw_only=True):
     """The name and permissions of a new access key. An empty tuple means no restriction."""
 
     name: str = ""

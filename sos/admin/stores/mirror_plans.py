@@ -1,7 +1,8 @@
 """What the rows of the mirror routes say about protection."""
 
 from collections.abc import Iterator
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from sos.admin.operations.mirrors import MirrorRow, Preview
 from sos.base.errors import Conflict

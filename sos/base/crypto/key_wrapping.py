@@ -10,17 +10,16 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
+from msgspec import Struct
 
 from sos.base.errors import Unavailable
-from sos.base.values import value
 
 MASTER_KEY_BYTES: Final = 32
 _KEY_ID_BYTES: Final = 8
 _SIV_KEY_BYTES: Final = 64
 
 
-@value(kw_only=False)
-class WrappedKey:
+class WrappedKey(Struct, frozen=True):
     """A data key or a secret, encrypted under the master key ``key_id``."""
 
     key_id: str

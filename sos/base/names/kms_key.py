@@ -7,7 +7,7 @@ that store's present name, also after a rotation, a restore or a failover.
 import re
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
 
 MASTER_KEY_SETTING: Final = "--master-key-file, --master-key-command or SOS_MASTER_KEY"
 # MinIO's form is arn:aws:kms:NAME, and AWS's is arn:PARTITION:kms:REGION:ACCOUNT:key/NAME.
@@ -20,8 +20,7 @@ _ARN: Final = re.compile(rf"arn:[\w-]+:kms:[\w-]*:[\w-]*:(?:key/|(?=alias/))|{_S
 _ARN_PATTERN: Final = re.compile(r"(?:\$\{[^}]*\}|(?!\$\{).)*:(?:key/)?")
 
 
-@value()
-class KmsKey:
+class KmsKey(Struct, frozen=True, kw_only=True):
     """The names of the key. There are several only while MinIO's variable lists several keys."""
 
     names: tuple[str, ...] = ("sos",)  # The current name is the last.

@@ -9,6 +9,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from msgspec import Struct
+
 from sos.base.disk_health import HUNG_S, QUEUED_HUNG_FACTOR
 from sos.base.errors import Corruption, DiskFull, FatalStop, Unavailable
 from sos.base.limits import SCRUB_PARALLEL
@@ -16,7 +18,6 @@ from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.cpu_waits import CpuWaits
 from sos.base.timing.ticks import until_tick_s
-from sos.base.values import value
 from sos.blob.disks.record import (
     DiskRecord,
     KnownDisk,
@@ -36,8 +37,7 @@ from sos.host.storage.io_errors import is_no_space
 FOLLOW_S: Final = 0.5
 
 
-@value()
-class OpenDisk:
+class OpenDisk(Struct, frozen=True, kw_only=True):
     """A disk in service. Only a disk outside the data directory has its own ``checker``."""
 
     path: str

@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
+from msgspec import Struct
 
 from sos.base.errors import Corruption
 from sos.base.features import check_version
-from sos.base.values import value
 from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored
 from sos.host.storage.atomic_file import decode_document, encode_document, read_file, write_file
@@ -39,8 +39,7 @@ class Marker:
     owner: str = field(default="", compare=False)
 
 
-@value()
-class KnownDisk:
+class KnownDisk(Struct, frozen=True, kw_only=True):
     """One disk in the record."""
 
     path: str
@@ -60,8 +59,7 @@ class KnownDisk:
         return self.fault if self.fault is not None and self.use.is_read else self.use
 
 
-@value()
-class DiskRecord:
+class DiskRecord(Struct, frozen=True, kw_only=True):
     """All disks of a node. ``home`` is the state of ``DIR/blobs``, which is always read."""
 
     cluster: str

@@ -5,8 +5,9 @@ in ``sos.peer.plain.blob`` carries the same facts.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
+
+from msgspec import Struct
 
 from sos.base.timing.clock import IdSource
 from sos.blob.rpc.connection import BlobConnection
@@ -37,8 +38,7 @@ class PeerIdentity:
         return self._keys
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PeerAddress:
+class PeerAddress(Struct, frozen=True, kw_only=True):
     """A member and the ``HOST:PORT`` of its blob port."""
 
     node: NodeId

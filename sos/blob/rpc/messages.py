@@ -9,9 +9,10 @@ import struct
 from enum import IntEnum
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.limits import BLOCK_BYTES, KIB, SMALL_BLOB_BYTES_MAX
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.values import value
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId
 from sos.peer.frames import FrameError
@@ -60,8 +61,7 @@ FRAME_KINDS: Final = frozenset(int(kind) for kind in Frame)
 _STATUSES: Final = frozenset(int(status) for status in Status)
 
 
-@value()
-class RequestHead:
+class RequestHead(Struct, frozen=True, kw_only=True):
     """A request. ``target`` is a path with a query, such as ``/blob/00ff?start=0&stop=5``."""
 
     method: str
@@ -69,8 +69,7 @@ class RequestHead:
     has_body: bool
 
 
-@value()
-class AnswerHead:
+class AnswerHead(Struct, frozen=True, kw_only=True):
     """A response. ``size_bytes`` and ``crc64`` describe the whole blob or file concerned."""
 
     status: Status
@@ -80,8 +79,7 @@ class AnswerHead:
     has_body: bool = False
 
 
-@value(kw_only=False)
-class Outcome:
+class Outcome(Struct, frozen=True):
     """The answer to the PUT frame with ``number``. OK means that the blob is durable."""
 
     number: int

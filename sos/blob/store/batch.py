@@ -10,12 +10,13 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from time import perf_counter
 from typing import Final, Self
 
+from msgspec import Struct
+
 from sos.base.errors import Corruption
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim, Purpose
 from sos.base.limits import BLOCK_BYTES
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.blob.store.buffer_ledger import UNCOUNTED, BufferLedger
 from sos.blob.store.buffers import is_aligned
 from sos.blob.store.format import BlockChecksums, Buffer, decode_small, encode_tail, file_bytes
@@ -32,8 +33,7 @@ from sos.host.storage.disk_interface import Disk, File
 _YIELDED_S_MAX: Final = 0.025
 
 
-@value()
-class SmallBlob:
+class SmallBlob(Struct, frozen=True, kw_only=True):
     """The whole data of a blob, with its CRC64NVME.
 
     Code that keeps the data must take a hold on it in ``ledger``.

@@ -16,10 +16,11 @@ from array import array
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption
 from sos.base.limits import BLOCK_BYTES
-from sos.base.values import value
 from sos.catalog.schema.model import BlobId
 
 Buffer = bytes | bytearray | memoryview
@@ -35,8 +36,7 @@ FOOTER_BYTES: Final = _FOOTER.size
 _SEAL_BYTES: Final = 8
 
 
-@value()
-class BlobLayout:
+class BlobLayout(Struct, frozen=True, kw_only=True):
     """The body size and checksum that a footer records."""
 
     size_bytes: int

@@ -10,10 +10,11 @@ from enum import Enum
 from threading import Lock
 from typing import Final, Protocol
 
+from msgspec import Struct
+
 from sos.base.checksum import combine_crc64nvme
 from sos.base.errors import Corruption
 from sos.base.limits import BLOCK_BYTES, MIB
-from sos.base.values import value
 from sos.blob.store.disk_threads import DiskThreads
 from sos.blob.store.format import file_bytes
 from sos.blob.store.reader import DamagedInode, Unreadable, open_replica
@@ -26,8 +27,7 @@ SLICE_BYTES: Final = 4 * MIB  # The most that is read without a pause: 40 ms on 
 _GROUP_MAX: Final = 64
 
 
-@value()
-class Expected:
+class Expected(Struct, frozen=True, kw_only=True):
     """A blob's id, size and checksum, as the catalog records them."""
 
     blob_id: BlobId
@@ -44,8 +44,7 @@ class ReplicaState(Enum):
     UNREADABLE = "unreadable"  # The file cannot be read now, but may be intact.
 
 
-@value()
-class Checked:
+class Checked(Struct, frozen=True, kw_only=True):
     """The result for one replica. ``why`` is empty if the replica is valid."""
 
     expected: Expected

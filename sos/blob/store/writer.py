@@ -5,16 +5,16 @@ import errno
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import field
 from functools import partial
 from types import TracebackType
 from typing import Final, Protocol, Self, runtime_checkable
+
+from msgspec import Struct, field
 
 from sos.base.errors import EXIT_DISK, DiskFull, FatalStop, Unavailable, forget_frames, shortage_of
 from sos.base.failpoints import hit
 from sos.base.free_space import UPLOAD, Claim
 from sos.base.limits import BLOCK_BYTES, MIB
-from sos.base.values import value
 from sos.blob.rate_limit import Throttle
 from sos.blob.store.buffer_ledger import UNCOUNTED, BufferLedger, Hold, release_all
 from sos.blob.store.buffers import PAGE_BYTES, is_aligned
@@ -41,8 +41,7 @@ _UNSYNCED_BYTES: Final = 64 * MIB
 _REREAD_COST_DIVISOR: Final = 32
 
 
-@value()
-class StoredBlob:
+class StoredBlob(Struct, frozen=True, kw_only=True):
     """A blob that is durable on the local disk. ``crc64`` is its CRC64NVME, as 8 raw bytes."""
 
     blob_id: BlobId
@@ -64,8 +63,7 @@ class DirectDisk(Protocol):
         ...
 
 
-@value()
-class Spool:
+class Spool(Struct, frozen=True, kw_only=True):
     """The resources that all sinks of one process share."""
 
     disk: Disk
@@ -77,7 +75,7 @@ class Spool:
     check_space: Callable[[BlobId | None, Claim, int, int], None]
     partials: PartialDownloads
     undiscarded: deque[str] = field(default_factory=deque)
-    damaged: set[BlobId] = field(default_factory=set)  # The blobs with a known damaged inode.
+    damaged: set[BlobId] = set()  # The blobs with a known damaged inode.
 
     def place(self, temporary: str, blob_id: BlobId) -> None:
         """Rename a finished file to the name of its blob. Raises: OSError."""

@@ -6,8 +6,9 @@
 import struct
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from sos.base.errors import Corruption
 from sos.base.features import LEVEL_QUOTAS
@@ -44,8 +45,7 @@ _WORD: Final = (1 << 64) - 1
 ReportProblem = Callable[[str, str], None]  # Takes the location and the description of a problem.
 
 
-@dataclass(slots=True, kw_only=True)
-class _Totals:
+class _Totals(Struct, kw_only=True):
     """The totals computed from the rows."""
 
     holders: HolderAudit
@@ -82,7 +82,7 @@ class _Totals:
     missing: Counter[NodeId] = field(default_factory=Counter)
     missing_bytes: Counter[NodeId] = field(default_factory=Counter)
     discarded_lists: frozenset[NodeId] = frozenset()
-    missing_counters: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
+    missing_counters: dict[NodeId, tuple[int, int]] = {}
 
 
 def audit(transaction: Transaction, report: ReportProblem, on_rows: Callable[[int], None]) -> bool:

@@ -9,7 +9,8 @@ argument.
 from collections.abc import Iterator
 from typing import Any, cast
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow, Rows
 from sos.catalog.schema.commands import Position
@@ -96,8 +97,7 @@ def assuming(view: CatalogView, time: TrustedTime | None) -> CatalogView:
     return cast("CatalogView", _AssumedTime(view, time))
 
 
-@value(kw_only=False)
-class _AssumedTime:
+class _AssumedTime(Struct, frozen=True):
     view: CatalogView
     time: TrustedTime | None
 

@@ -7,7 +7,8 @@ against a read view before a command is proposed.
 from collections.abc import Iterator
 from typing import Any, Protocol
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.model import (
     AccessKeyId,
@@ -171,8 +172,7 @@ class CatalogView(Rows, Protocol):
 
 
 # --- writes ---------------------------------------------------------------------------------------
-@value(kw_only=False)
-class PutRow[Key, Record]:
+class PutRow[Key, Record](Struct, frozen=True):
     """Insert or replace a row of a declared table. ``is_new`` asserts that the row is absent."""
 
     table: Table[Key, Record]
@@ -181,40 +181,34 @@ class PutRow[Key, Record]:
     is_new: bool = False
 
 
-@value(kw_only=False)
-class DeleteRow[Key]:
+class DeleteRow[Key](Struct, frozen=True):
     """Delete a row of a declared table, if the row exists."""
 
     table: Table[Key, Any]
     key: Key
 
 
-@value(kw_only=False)
-class PutBucket:
+class PutBucket(Struct, frozen=True):
     record: BucketRecord
 
 
-@value(kw_only=False)
-class RemoveBucket:
+class RemoveBucket(Struct, frozen=True):
     name: str
 
 
-@value(kw_only=False)
-class PutObjectRow:
+class PutObjectRow(Struct, frozen=True):
     bucket_id: int
     key: str
     record: ObjectRecord
     replaces: bool
 
 
-@value(kw_only=False)
-class RemoveObjectRow:
+class RemoveObjectRow(Struct, frozen=True):
     bucket_id: int
     key: str
 
 
-@value(kw_only=False)
-class PutSetting:
+class PutSetting(Struct, frozen=True):
     """Store a configuration document of a bucket, or remove it if ``document`` is None."""
 
     bucket_id: int
@@ -222,8 +216,7 @@ class PutSetting:
     document: bytes | None
 
 
-@value(kw_only=False)
-class AddVersionRow:
+class AddVersionRow(Struct, frozen=True):
     """Store a noncurrent version."""
 
     bucket_id: int
@@ -231,15 +224,13 @@ class AddVersionRow:
     record: ObjectRecord
 
 
-@value(kw_only=False)
-class RemoveVersionRow:
+class RemoveVersionRow(Struct, frozen=True):
     bucket_id: int
     key: str
     order: int
 
 
-@value(kw_only=False)
-class AddImage:
+class AddImage(Struct, frozen=True):
     """Store the newest before-image of a key."""
 
     bucket_id: int
@@ -247,19 +238,16 @@ class AddImage:
     record: ObjectRecord
 
 
-@value(kw_only=False)
-class RemoveImage:
+class RemoveImage(Struct, frozen=True):
     bucket_id: int
     span: ImageSpan
 
 
-@value(kw_only=False)
-class AddUpload:
+class AddUpload(Struct, frozen=True):
     record: UploadRecord
 
 
-@value(kw_only=False)
-class CountPart:
+class CountPart(Struct, frozen=True):
     """Record that part ``number`` of an unfinished upload grew by ``change_bytes``, or shrank."""
 
     upload: UploadRecord
@@ -267,83 +255,71 @@ class CountPart:
     change_bytes: int
 
 
-@value(kw_only=False)
-class FinishUpload:
+class FinishUpload(Struct, frozen=True):
     """End an upload but keep its parts. This also deletes a few outcomes older than a day."""
 
     record: UploadRecord
     finished: FinishedUpload
 
 
-@value(kw_only=False)
-class DropUploads:
+class DropUploads(Struct, frozen=True):
     """Remove all uploads of a deleted bucket, with their parts."""
 
     bucket_id: int
 
 
-@value(kw_only=False)
-class AbandonUploads:
+class AbandonUploads(Struct, frozen=True):
     """Like ``DropUploads``, but spread over later entries. No request can reach these uploads."""
 
     bucket_id: int
 
 
-@value(kw_only=False)
-class ReleaseParts:
+class ReleaseParts(Struct, frozen=True):
     """Release the unreferenced parts of an upload. Later entries continue if there are many."""
 
     upload: UploadId
 
 
-@value(kw_only=False)
-class AddInline:
+class AddInline(Struct, frozen=True):
     """Store a new inline body with one reference."""
 
     blob: BlobId
     data: bytes
 
 
-@value(kw_only=False)
-class SetInlineCount:
+class SetInlineCount(Struct, frozen=True):
     blob: BlobId
     reference_count: int
 
 
-@value(kw_only=False)
-class RemoveInline:
+class RemoveInline(Struct, frozen=True):
     blob: BlobId
 
 
-@value(kw_only=False)
-class AddBlob:
+class AddBlob(Struct, frozen=True):
     record: BlobRecord
 
 
-@value(kw_only=False)
-class ReplaceBlob:
+class ReplaceBlob(Struct, frozen=True):
     """Update the reference count, the holders or the form of a blob."""
 
     record: BlobRecord
 
 
-@value(kw_only=False)
-class AddHolder:
+class AddHolder(Struct, frozen=True):
     """Record that ``node`` holds ``blobs``. Unknown, inline and already held blobs are skipped."""
 
     node: NodeId
     blobs: tuple[BlobId, ...]
 
 
-@value(kw_only=False)
-class ForgetBlob:
+class ForgetBlob(Struct, frozen=True):
     """Delete a blob's row. Nodes may delete its file, and its id cannot be referenced again."""
 
     record: BlobRecord
 
 
-@value(kw_only=False)
-class AddMissingReplica:
+class AddMissingReplica(Struct, frozen=True):
     """Record that ``node`` lacks a replica, unless that is already recorded."""
 
     node: NodeId
@@ -351,16 +327,14 @@ class AddMissingReplica:
     size_bytes: int
 
 
-@value(kw_only=False)
-class RemoveMissingReplica:
+class RemoveMissingReplica(Struct, frozen=True):
     """Remove ``blob`` from the missing replicas of ``node``, if it is listed."""
 
     node: NodeId
     blob: BlobId
 
 
-@value()
-class SetReplicaMode:
+class SetReplicaMode(Struct, frozen=True, kw_only=True):
     """Switch between partial replication (a fixed number of replicas) and full replication.
 
     Under partial replication, the store indexes blobs by their holders, and ignores
@@ -370,54 +344,45 @@ class SetReplicaMode:
     is_partial: bool
 
 
-@value(kw_only=False)
-class LowerEncodableSize:
+class LowerEncodableSize(Struct, frozen=True):
     """Lower the minimum size of encodable blobs to ``min_bytes``. It is never raised."""
 
     min_bytes: int
 
 
-@value(kw_only=False)
-class SetReportSequence:
+class SetReportSequence(Struct, frozen=True):
     node: NodeId
     sequence: int
 
 
-@value(kw_only=False)
-class AddTombstone:
+class AddTombstone(Struct, frozen=True):
     blob: BlobId
 
 
-@value(kw_only=False)
-class SetGcWatermark:
+class SetGcWatermark(Struct, frozen=True):
     watermark_index: int
 
 
-@value(kw_only=False)
-class PutAccessKey:
+class PutAccessKey(Struct, frozen=True):
     record: AccessKeyRecord
 
 
-@value(kw_only=False)
-class SetRootKey:
+class SetRootKey(Struct, frozen=True):
     access_key: AccessKeyId
 
 
-@value(kw_only=False)
-class SetMasterKeys:
+class SetMasterKeys(Struct, frozen=True):
     state: MasterKeyState
 
 
-@value(kw_only=False)
-class RewrapRows:
+class RewrapRows(Struct, frozen=True):
     """Store keys that ``key_id`` wraps. A row that no longer holds the old key is skipped."""
 
     key_id: str
     rows: tuple[RewrappedRow, ...]
 
 
-@value()
-class SaveInvocation:
+class SaveInvocation(Struct, frozen=True, kw_only=True):
     """Save the result of a client's call, and delete a few results that expired by ``now_ms``."""
 
     fingerprint: bytes
@@ -466,8 +431,7 @@ Write = (
 )
 
 
-@value(kw_only=False)
-class Decision:
+class Decision(Struct, frozen=True):
     """The result of a command, and its writes in order. A rejection changes no user data."""
 
     result: Result

@@ -5,7 +5,8 @@ See docs/internals/blob-lifecycle.md, "Holds".
 
 from typing import Annotated, Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.fields import ID_BYTES, fixed_bytes
 from sos.shared.since import StoredEnum
 
@@ -14,8 +15,7 @@ HOLDS_MAX: Final = 64
 HoldId = Annotated[bytes, fixed_bytes(ID_BYTES)]
 
 
-@value()
-class GcHold:
+class GcHold(Struct, frozen=True, kw_only=True):
     """Keeps the file of every blob that was referenced at or after log ``index``.
 
     Once it has a ``snapshot_index``, it keeps only the blobs that this snapshot can reference.
@@ -39,8 +39,7 @@ class GcHold:
         return first_index < self.snapshot_index < released_index
 
 
-@value()
-class CompletedBackup:
+class CompletedBackup(Struct, frozen=True, kw_only=True):
     """A backup of the catalog at ``index``. It omits the destination, which may hold a secret."""
 
     finished_ms: int
@@ -48,8 +47,7 @@ class CompletedBackup:
     size_bytes: int
 
 
-@value()
-class BackupState:
+class BackupState(Struct, frozen=True, kw_only=True):
     """The holds of the running backups, oldest first, and the backup that completed last."""
 
     holds: tuple[GcHold, ...] = ()
@@ -70,8 +68,7 @@ class PauseReason(StoredEnum):
     ROLLBACK = 5  # Since level 15.
 
 
-@value()
-class LifecyclePause:
+class LifecyclePause(Struct, frozen=True, kw_only=True):
     """While this row exists, lifecycle rules expire nothing in its bucket, or in the cluster."""
 
     reason: PauseReason

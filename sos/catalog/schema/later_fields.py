@@ -27,11 +27,12 @@ All of this is derived at import. A type that contains no ``Since`` keeps its ba
 import copy
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import Enum
 from functools import cache
 from types import UnionType
 from typing import Annotated, Any, Final, NamedTuple, Protocol, Union, get_args, get_origin
+
+from msgspec import Struct
 
 from sos.base import features
 from sos.base.packing import PackingError, pack, unpack
@@ -190,8 +191,7 @@ def document_level(document: bytes) -> int:
 
 
 # --- shapes ---------------------------------------------------------------------------------------
-@dataclass(slots=True, kw_only=True)
-class _Search:
+class _Search(Struct, kw_only=True):
     """The state of one walk over a value."""
 
     reads_content: bool

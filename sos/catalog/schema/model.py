@@ -2,15 +2,16 @@
 
 import hmac
 import re
-from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, NewType
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base import features
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.names.leading_slash import without_leading_slash
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
-from sos.base.values import value
 from sos.shared.redundancy import Scheme
 from sos.shared.since import Since, StoredEnum
 
@@ -60,16 +61,14 @@ class ChecksumAlgorithm(StoredEnum):
     XXHASH128 = "xxhash128"
 
 
-@value()
-class Checksum:
+class Checksum(Struct, frozen=True, kw_only=True):
     """A checksum with a raw, big-endian digest. The enclosing record says if it is COMPOSITE."""
 
     algorithm: ChecksumAlgorithm
     digest: bytes
 
 
-@value()
-class StoredHeaders:
+class StoredHeaders(Struct, frozen=True, kw_only=True):
     """Headers that are stored and returned as sent (S3 API: PutObject). None means not sent.
 
     ``user`` holds the ``x-amz-meta-*`` headers without that prefix, in lower case and sorted by
@@ -87,16 +86,14 @@ class StoredHeaders:
     redirect_location: str | None = None  # Where the website port sends a visitor.
 
 
-@value()
-class InlineBody:
+class InlineBody(Struct, frozen=True, kw_only=True):
     """A body of at most ``INLINE_BYTES_MAX`` bytes, which the command and the catalog hold."""
 
     blob: BlobId
     data: bytes
 
 
-@value()
-class BlobBody:
+class BlobBody(Struct, frozen=True, kw_only=True):
     """A body that is durable before the command is proposed.
 
     It has replicas on ``holders``, or a ``scheme`` and all ``fragments``, data before parity.
@@ -164,8 +161,7 @@ class Encryption(NamedTuple):
     kms_label: Annotated[KmsLabel | None, Since(features.LEVEL_TRUSTED_TIME)] = None
 
 
-@value()
-class ObjectRecord:
+class ObjectRecord(Struct, frozen=True, kw_only=True):
     """A current or noncurrent version of a key.
 
     The fields after ``commit_index`` nearly always have their defaults, and are then not stored.
@@ -250,8 +246,7 @@ _LEADING_SLASH_BIT: Final = 1 << BucketSetting.LEADING_SLASH.value
 _MIRROR_BIT: Final = 1  # In ``BucketRecord.configured``, where no setting has this bit.
 
 
-@value()
-class Quota:
+class Quota(Struct, frozen=True, kw_only=True):
     """The limits of a bucket. None means no limit.
 
     ``size_bytes`` limits the bytes of all versions and of the parts of unfinished uploads.
@@ -289,8 +284,7 @@ class Switch(NamedTuple):
     number: int
 
 
-@value()
-class BucketRecord:
+class BucketRecord(Struct, frozen=True, kw_only=True):
     """A bucket and its counters, which every write updates in the same transaction.
 
     ``object_count`` counts current versions other than delete markers. ``size_bytes`` covers all
@@ -370,8 +364,7 @@ class Fragment(NamedTuple):
         )
 
 
-@value()
-class BlobRecord:
+class BlobRecord(Struct, frozen=True, kw_only=True):
     """A reference-counted blob. At zero references it is forgotten and cannot be referenced again.
 
     ``holders`` lists, sorted by name, every node that reported a replica. That includes
@@ -411,8 +404,7 @@ class BlobRecord:
         return [fragment.record(self.blob) for fragment in self.fragments]
 
 
-@value()
-class UploadRecord:
+class UploadRecord(Struct, frozen=True, kw_only=True):
     """A multipart upload in progress (S3 API: CreateMultipartUpload)."""
 
     upload: UploadId
@@ -430,8 +422,7 @@ class UploadRecord:
     encryption: Encryption | None = None
 
 
-@value()
-class PartRecord:
+class PartRecord(Struct, frozen=True, kw_only=True):
     """A part of an upload, and later of the completed object."""
 
     number: int
@@ -453,8 +444,7 @@ class Expiry(NamedTuple):
     rule: str
 
 
-@value()
-class Stored:
+class Stored(Struct, frozen=True, kw_only=True):
     """The result of a command that stored an object."""
 
     etag: str
@@ -472,8 +462,7 @@ class Stored:
     skipped: Annotated[int, Since(features.LEVEL_SAFE_DEFAULTS)] = 0
 
 
-@value()
-class FinishedUpload:
+class FinishedUpload(Struct, frozen=True, kw_only=True):
     """The outcome of an upload. It is kept for a day, so that a retry gets the same response."""
 
     bucket_id: int
@@ -483,16 +472,14 @@ class FinishedUpload:
     result: Stored | None  # None after an abort.
 
 
-@value()
-class Manifest:
+class Manifest(Struct, frozen=True, kw_only=True):
     """The parts of an object in order: their numbers, and the byte offset at which each ends."""
 
     numbers: tuple[int, ...]
     ends: tuple[int, ...]
 
 
-@value()
-class AccessKeyRecord:
+class AccessKeyRecord(Struct, frozen=True, kw_only=True):
     """An access key. ``root`` marks the current root key and every former one.
 
     Unless they are empty, ``buckets`` and ``prefixes`` restrict the key to those buckets and key
@@ -535,8 +522,7 @@ class AccessKeyRecord:
         return 0 < self.expires_ms <= now_ms
 
 
-@value()
-class AccountRecord:
+class AccountRecord(Struct, frozen=True, kw_only=True):
     """An account, which owns buckets and access keys. The root account has no record."""
 
     account: AccountId
@@ -549,8 +535,7 @@ def account_number(account: AccountId) -> str:
     return f"{int(account[:16], 16) % 10**12:012d}"
 
 
-@value()
-class Member:
+class Member(Struct, frozen=True, kw_only=True):
     """A node in the member list. ``address`` is the HOST:PORT of its Raft port."""
 
     node: NodeId
@@ -570,8 +555,7 @@ class Member:
         return self.role is not Role.STORAGE
 
 
-@value()
-class Removal:
+class Removal(Struct, frozen=True, kw_only=True):
     """An incarnation that a committed member list removed. It can never rejoin.
 
     ``leaving`` is True if an operator decommissioned the member. Otherwise the member lost its disk
@@ -584,8 +568,7 @@ class Removal:
     role: Role = Role.VOTER  # A member that rejoins automatically gets this role again.
 
 
-@value()
-class FormationRecord:
+class FormationRecord(Struct, frozen=True, kw_only=True):
     """What all nodes agree on before the cluster exists. It is the catalog at log index 1."""
 
     cluster_id: bytes  # 16 bytes
@@ -610,16 +593,14 @@ def account_named(formation: FormationRecord, name: str) -> AccountId:
 
 
 # --- conditions -----------------------------------------------------------------------------------
-@value()
-class WriteCondition:
+class WriteCondition(Struct, frozen=True, kw_only=True):
     """The precondition of a write or delete. Apply evaluates it against the current version."""
 
     if_none_match_any: bool = False  # If-None-Match: *
     if_match: str | None = None  # An ETag without quotes. Only a delete can use "*".
 
 
-@value()
-class CopySourceCondition:
+class CopySourceCondition(Struct, frozen=True, kw_only=True):
     """The ``x-amz-copy-source-if-*`` headers. ETags have no quotes and can be "*"."""
 
     if_match: tuple[str, ...] | None = None

@@ -7,8 +7,9 @@ however. The leader therefore skips numbers until they have caught up with the c
 
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_SAFE_DEFAULTS
-from sos.base.values import value
 from sos.shared.since import Since
 
 _ORIGIN_MS: Final = 1_577_836_800_000  # The start of 2020.
@@ -18,8 +19,7 @@ SKIPPED_MAX: Final = 1 << 45
 RANDOM_SKIP_BYTES: Final = 3
 
 
-@value()
-class Numbering:
+class Numbering(Struct, frozen=True, kw_only=True):
     """``skipped`` is added to each log index. The sum follows the clock, plus ``lead``."""
 
     skipped: int = 0
@@ -27,8 +27,7 @@ class Numbering:
 
 
 @Since(LEVEL_SAFE_DEFAULTS)
-@value()
-class SkipNumbers:
+class SkipNumbers(Struct, frozen=True, kw_only=True):
     """Raise ``Numbering.skipped`` to ``skipped``."""
 
     skipped: int

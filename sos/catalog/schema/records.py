@@ -6,9 +6,11 @@
 import struct
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption
@@ -308,8 +310,7 @@ def decode_setting(row_key: bytes, value: bytes) -> bytes:
 
 
 # --- meta -----------------------------------------------------------------------------------------
-@dataclass(slots=True, kw_only=True)
-class CatalogState:
+class CatalogState(Struct, kw_only=True):
     """The row that every batch rewrites: the applied index, the digests and the totals.
 
     It is mutable because a batch updates its own copy dozens of times per entry.

@@ -1,11 +1,11 @@
 """The results and rejections of commands, and the pages and counters that views return. Pure."""
 
-from dataclasses import dataclass, field
 from enum import Enum
 from typing import Annotated, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
-from sos.base.values import value
 from sos.catalog.schema.model import (
     NULL_VERSION,
     STANDARD_CLASS,
@@ -126,8 +126,7 @@ class Rejection(Enum):
     EARLIER_STATE_GONE = 221  # Neither a version nor the history holds what the change replaced.
 
 
-@value()
-class Deleted:
+class Deleted(Struct, frozen=True, kw_only=True):
     """The result of a delete in a bucket that was ever versioned.
 
     ``version`` is the new delete marker or the removed version. ``is_marker`` says whether that
@@ -138,25 +137,22 @@ class Deleted:
     is_marker: bool
 
 
-@value()
-class Done:
+class Done(Struct, frozen=True, kw_only=True):
     """A success without further data. ``existed`` says whether existing state was changed."""
 
     existed: bool = True
 
 
-@value()
-class DeletedMany:
+class DeletedMany(Struct, frozen=True, kw_only=True):
     """The outcome of each entry of a DeleteObjects, in request order.
 
     None means that the key was deleted or absent. A versioned bucket reports ``Deleted`` instead.
     """
 
-    outcomes: tuple[Rejection | Deleted | None, ...] = field(default=())
+    outcomes: tuple[Rejection | Deleted | None, ...] = ()
 
 
-@value()
-class UploadCreated:
+class UploadCreated(Struct, frozen=True, kw_only=True):
     """The result of CreateUpload."""
 
     upload: UploadId
@@ -172,8 +168,7 @@ class PartFault(Enum):
     CHECKSUM_MISSING = 4  # A COMPOSITE upload requires a checksum for every listed part.
 
 
-@value()
-class PartRefused:
+class PartRefused(Struct, frozen=True, kw_only=True):
     """CompleteUpload was rejected because of part ``number``. Nothing changed."""
 
     fault: PartFault
@@ -181,8 +176,7 @@ class PartRefused:
     size_bytes: int = 0
 
 
-@value()
-class Transacted:
+class Transacted(Struct, frozen=True, kw_only=True):
     """The result of a transaction that took effect.
 
     Every version and delete marker that it created has ``version``, which is None if the bucket was
@@ -198,8 +192,7 @@ class Transacted:
     skipped: Annotated[int, Since(LEVEL_SAFE_DEFAULTS)] = 0  # As in ``Stored``.
 
 
-@value()
-class TransactionRefused:
+class TransactionRefused(Struct, frozen=True, kw_only=True):
     """The result of a transaction that changed nothing.
 
     ``operation`` is the index of the refused operation. It is None if the total size is too large,
@@ -212,8 +205,7 @@ class TransactionRefused:
     request_digest: bytes = b""
 
 
-@value()
-class TaskStarted:
+class TaskStarted(Struct, frozen=True, kw_only=True):
     """The result of StartRollback and StartFork."""
 
     task_id: int
@@ -258,8 +250,7 @@ class ListedObject(NamedTuple):
     storage_class: str = STANDARD_CLASS
 
 
-@value()
-class KeyPage:
+class KeyPage(Struct, frozen=True, kw_only=True):
     """A page of keys and common prefixes in byte order. ``last`` is the greatest of either kind.
 
     ``is_partial`` means that the scan has paused among absent keys, and ``last`` is such a key. A
@@ -273,8 +264,7 @@ class KeyPage:
     is_partial: bool = False
 
 
-@value()
-class VersionPosition:
+class VersionPosition(Struct, frozen=True, kw_only=True):
     """The start of a version listing: after all versions of ``key``, or after one of them."""
 
     key: str
@@ -282,8 +272,7 @@ class VersionPosition:
     order: int = 0  # The order of a null version, which may be gone. If 0, it is looked up.
 
 
-@value()
-class VersionPage:
+class VersionPage(Struct, frozen=True, kw_only=True):
     """A page of versions and common prefixes, sorted by key and then newest first.
 
     ``is_latest`` is parallel to ``versions``. ``last`` is the position of the last entry, if any.
@@ -297,8 +286,7 @@ class VersionPage:
     is_partial: bool = False  # As in ``KeyPage``.
 
 
-@value()
-class UploadPage:
+class UploadPage(Struct, frozen=True, kw_only=True):
     """A page of uploads and common prefixes, sorted by key and then by creation.
 
     ``last_key`` and ``last_upload`` identify the last entry. For a common prefix, ``last_upload``
@@ -312,16 +300,14 @@ class UploadPage:
     truncated: bool
 
 
-@value()
-class MissingReplica:
+class MissingReplica(Struct, frozen=True, kw_only=True):
     """A blob whose replica is missing on a member."""
 
     blob: BlobId
     size_bytes: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, order=True)
-class ForgottenBlob:
+class ForgottenBlob(Struct, frozen=True, kw_only=True, order=True):
     """A blob that lost its last reference at log ``index``. Nodes delete its file."""
 
     index: int
@@ -329,8 +315,7 @@ class ForgottenBlob:
     parent_index: int | None = None  # Where the upload of a fragment's parent began, if recorded.
 
 
-@value()
-class MemberReplicas:
+class MemberReplicas(Struct, frozen=True, kw_only=True):
     """The catalog's counters for one member's replicas.
 
     The list of missing replicas covers blobs committed since ``since_index``, when the node became
@@ -344,8 +329,7 @@ class MemberReplicas:
     bytes_missing: int
 
 
-@value()
-class MemberList:
+class MemberList(Struct, frozen=True, kw_only=True):
     """The current member list, and the index of the log entry that set it.
 
     ``epoch`` identifies the last `sos recover`, and is 0 if there was none.
@@ -356,8 +340,7 @@ class MemberList:
     epoch: int = 0
 
 
-@value()
-class Counters:
+class Counters(Struct, frozen=True, kw_only=True):
     """Totals that every write maintains, so that reading them needs no scan."""
 
     bucket_count: int
@@ -369,8 +352,7 @@ class Counters:
     gc_watermark: int
 
 
-@value()
-class BucketUsage:
+class BucketUsage(Struct, frozen=True, kw_only=True):
     """The counters and the quota of one bucket.
 
     After an upgrade, ``part_bytes`` is too low while ``is_counting`` is true. The other counters
@@ -398,8 +380,7 @@ class BucketUsage:
         return self.object_count + self.version_count
 
 
-@value()
-class Digests:
+class Digests(Struct, frozen=True, kw_only=True):
     """The digests that members compare.
 
     ``chain`` covers the writes of every entry, and is equal on all nodes at the same index.
@@ -414,8 +395,7 @@ class Digests:
     kept: tuple[tuple[int, bytes], ...]
 
 
-@value()
-class SnapshotInfo:
+class SnapshotInfo(Struct, frozen=True, kw_only=True):
     """The log position and size of a catalog snapshot."""
 
     index: int

@@ -18,9 +18,10 @@ When you add a table:
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec import Struct
+
 from sos.base.errors import Corruption
 from sos.base.packing import pack
-from sos.base.values import value
 from sos.catalog.schema import keys, lives, upload_records
 from sos.catalog.schema.backups import BackupState, LifecyclePause
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
@@ -111,8 +112,7 @@ ACCOUNTS: Final[Table[str, AccountRecord]] = declare_table(
 )
 
 
-@value(kw_only=False)
-class PartBytes:
+class PartBytes(Struct, frozen=True):
     """The total size of some parts of unfinished uploads. A total of zero has no row."""
 
     size_bytes: int
@@ -127,8 +127,7 @@ BUCKET_PART_BYTES: Final[Table[int, PartBytes]] = declare_table(
 )
 
 
-@value(kw_only=False)
-class ManifestReferences:
+class ManifestReferences(Struct, frozen=True):
     """The number of versions that share the parts of an upload. A count of one has no row."""
 
     count: int
@@ -152,8 +151,7 @@ LIFECYCLE_SCANS: Final[Table[str, LifecycleProgress]] = declare_table(
 )
 
 
-@value(kw_only=False)
-class Conversion:
+class Conversion(Struct, frozen=True):
     """The log ``index`` at which a bucket's conversion from a volume of MinIO was recorded."""
 
     index: int  # It includes ``Position.skipped``, as the numbers of the converted keys do.

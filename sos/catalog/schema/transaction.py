@@ -5,9 +5,10 @@
 
 from typing import Annotated, Any, Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import TRANSACTION_OPERATIONS_MAX
-from sos.base.values import value
 from sos.catalog.schema.fields import (
     NO_HEADERS,
     BucketName,
@@ -67,8 +68,7 @@ class KeyCondition(NamedTuple):
     seen: SeenVersion | None = None
 
 
-@value()
-class PutKey:
+class PutKey(Struct, frozen=True, kw_only=True):
     """Store ``body`` under ``key``. The ETag is the MD5 in hex. A body of None is empty."""
 
     key: ObjectKey
@@ -81,8 +81,7 @@ class PutKey:
     own_objects_only: bool = False
 
 
-@value()
-class CopyKey:
+class CopyKey(Struct, frozen=True, kw_only=True):
     """Make ``key`` share the bytes of the current version of ``source``.
 
     The new version keeps the ETag, checksum, headers, tags and data key of the source, but not its
@@ -99,8 +98,7 @@ class CopyKey:
     own_objects_only: bool = False
 
 
-@value()
-class DeleteKey:
+class DeleteKey(Struct, frozen=True, kw_only=True):
     """Remove ``key``, or add a delete marker if the bucket was ever versioned."""
 
     key: ObjectKey
@@ -108,8 +106,7 @@ class DeleteKey:
 
 
 @Since(LEVEL_TRUSTED_TIME)
-@value()
-class UndoKey:
+class UndoKey(Struct, frozen=True, kw_only=True):
     """Return ``key`` to its state before ``change``, which must be its last change.
 
     - ``replaced`` must hold for the version below the current one, unless the history window has
@@ -144,8 +141,7 @@ def _operation_from(item: object) -> object:
 _Operation = Annotated[KeyOperation, Codec(_operation_from, lambda op: _ENCODERS[type(op)](op))]
 
 
-@value()
-class Transact:
+class Transact(Struct, frozen=True, kw_only=True):
     """Perform all ``operations`` at one log position if all ``conditions`` hold, or else none.
 
     Conditions and sources see the state before the command. The result is ``Transacted``,

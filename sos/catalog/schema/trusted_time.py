@@ -6,8 +6,9 @@
 
 from typing import Annotated, Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
-from sos.base.values import value
 from sos.catalog.schema.fields import Codec, number
 from sos.shared.since import Since
 
@@ -51,8 +52,7 @@ class WrongDates(NamedTuple):
         return f"{(self.end_ms - self.early_ms) // 1000}+{self.early_ms // 1000}"
 
 
-@value()
-class TrustedTime:
+class TrustedTime(Struct, frozen=True, kw_only=True):
     """A time that has certainly been reached, and how the clock differs from it."""
 
     trusted_ms: int
@@ -84,8 +84,7 @@ class TrustedTime:
 
 
 @Since(LEVEL_TRUSTED_TIME)
-@value()
-class RecordTime:
+class RecordTime(Struct, frozen=True, kw_only=True):
     """Replace the record, unless it has changed since the proposer read ``if_revision``."""
 
     time: TrustedTime

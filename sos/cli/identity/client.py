@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from sos.admin.client import AdminRefused, Answer, decode, for_terminal
 from sos.admin.messages import JsonObject
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Operation
 from sos.admin.operations.identities import RUN_ACTIONS, Actions, NamedAction
-from sos.base.values import value
 from sos.cli.credentials import data_option
 from sos.cli.options import TRIMMED, fail
 from sos.cli.replies import ask
@@ -37,8 +37,7 @@ def rows_of(pages: list[JsonObject], field: str) -> list[JsonObject]:
     return [row for page in pages for row in decode(page.get(field), list[JsonObject])]
 
 
-@value(kw_only=False)
-class Client:
+class Client(Struct, frozen=True):
     """Runs IAM actions in one account as the operator. Any failure ends the command."""
 
     admin: Address

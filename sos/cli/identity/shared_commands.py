@@ -6,6 +6,7 @@ from functools import partial, wraps
 from typing import Any, Final, cast
 
 import click
+from msgspec import Struct
 
 from sos.admin.client import AdminRefused, decode, for_terminal
 from sos.admin.console_messages import Rights
@@ -14,7 +15,6 @@ from sos.admin.operations.codes import Code
 from sos.admin.operations.identities import SubjectKind, Subjects
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_datetime
-from sos.base.values import value
 from sos.cli.buckets.arguments import KEY_TEXT, UNCHECKED_BUCKET, refuse_ambiguous_pairs
 from sos.cli.completion.kinds import Name, Names
 from sos.cli.confirmation import confirm, yes_option
@@ -36,8 +36,7 @@ from sos.shared.iam_results import AccessChange, Description, Identity
 from sos.shared.iam_shapes import named
 
 
-@value(kw_only=False)
-class Kind:
+class Kind(Struct, frozen=True):
     """Users, groups or roles. IAM names their actions and fields alike."""
 
     title: str  # as in CreateUser and UserName

@@ -4,10 +4,10 @@ import json
 import os
 import sys
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import assert_never
 
 import click
+from msgspec import Struct
 
 from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes, format_count
@@ -19,8 +19,7 @@ from sos.tools.movers.conversion.survey import Survey
 assert sys.platform == "linux"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class Plan(Struct, frozen=True, kw_only=True):
     route: Route | None  # None if the drives are unknown.
     host_count: int  # 0 unless URLs name several hosts.
     objections: Objections

@@ -8,11 +8,12 @@ import os
 import shlex
 from collections.abc import Callable, Mapping, Set
 from copy import deepcopy
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
 import click
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems
 from sos.cli.minio import other_flags
@@ -62,8 +63,7 @@ _PORT_KEYS: Final = {
 _ReleasedPorts = Callable[[Request, Route, int], bool]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Start:
+class Start(Struct, frozen=True, kw_only=True):
     """A start that has written nothing yet. After a refusal, ``config`` has only what is valid."""
 
     request: Request

@@ -3,12 +3,13 @@
 import os
 import re
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import split_list, trim
-from sos.base.values import value
 from sos.cli.minio import certificates, resources
 from sos.cli.minio.addresses import listen_address, moved_defaults
 from sos.cli.minio.event_targets import declared_targets
@@ -40,8 +41,7 @@ _PLACE: Final = tuple(
 _URL: Final = re.compile(r"https?://[\w.:\[\]-]+(?P<path>/[!-~]*)?", re.ASCII | re.IGNORECASE)
 
 
-@value()
-class ServerFlags:
+class ServerFlags(Struct, frozen=True, kw_only=True):
     """The command line of `sos minio server`."""
 
     directories: tuple[str, ...]

@@ -4,9 +4,10 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
 
 from sos.admin.client import AdminUnavailable, AdminUnreachable, decode
 from sos.admin.operations.declaration import Operation
@@ -43,8 +44,7 @@ _SETTINGS_S_MAX: Final = 30.0
 _OUTAGE_S_MAX: Final = 60.0  # Covers an election, or the restart of the node.
 
 
-@dataclass(frozen=True, slots=True)
-class MirrorClient:
+class MirrorClient(Struct, frozen=True):
     """Sends requests about one mirror, or about all. Any failure ends the command."""
 
     admin: Address

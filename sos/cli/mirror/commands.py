@@ -4,12 +4,11 @@ import functools
 import json
 import re
 from collections.abc import Callable, Iterable
-from dataclasses import replace
 from typing import Any, Final
 
 import click
 from msgspec import structs
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from sos.admin.client import AdminRefused, decode, for_terminal
 from sos.admin.operations.mirrors import (

@@ -1,8 +1,9 @@
 """`sos mirror verify`: tells real differences from writes that are still on their way."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct
 
 from sos.admin.messages import JsonObject
 from sos.base.packing import PackingError
@@ -20,16 +21,15 @@ _LISTED_MAX: Final = 100
 _decode_comparison: Final[Callable[[bytes], Comparison]] = decoder(Comparison, PackingError)
 
 
-@dataclass
-class Report:
+class Report(Struct):
     """Counts the keys that either side has. The lists have only the first ones."""
 
     bucket: str
     equal: int = 0
     different: int = 0
     changing: int = 0  # Written at the source during every attempt to compare them.
-    differences: list[JsonObject] = field(default_factory=list)
-    not_compared: list[str] = field(default_factory=list)  # The keys that are changing.
+    differences: list[JsonObject] = []
+    not_compared: list[str] = []  # The keys that are changing.
     behind: str | None = None  # The mirror's state, if it did not catch up.
     error: str | None = None  # Why the comparison is incomplete.
 

@@ -3,11 +3,11 @@
 import json
 import secrets
 import time
-from dataclasses import dataclass
 from math import inf
 from typing import Final
 
 import click
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from sos.admin.client import RESPONSE_S_MAX, AdminRefused, AdminUnreachable, for_terminal
@@ -30,8 +30,7 @@ _RESEND_S: Final = 2.0
 _SILENT_S_MAX: Final = RESPONSE_S_MAX  # Enough for an election, a restart or a disk's spin-up.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Result:
+class _Result(Struct, frozen=True, kw_only=True):
     """The size of a member's catalog before and after, or why it was not compacted."""
 
     name: str

@@ -1,8 +1,9 @@
 """Finds what a trace is missing: dropped requests, and members that are not traced. Pure."""
 
 from collections import Counter
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from sos.base.reporting.trace import TRACES_MAX
 
@@ -13,8 +14,7 @@ if TYPE_CHECKING:
 SILENT_PAGES_MAX: Final = 15
 
 
-@dataclass(frozen=True, slots=True)
-class _Gateway:
+class _Gateway(Struct, frozen=True):
     """What a gateway reported last, and in which page."""
 
     page: int
@@ -22,11 +22,10 @@ class _Gateway:
     matched: int
 
 
-@dataclass(slots=True)
-class _Member:
+class _Member(Struct):
     polled_since_page: int
     gateway_count: int = 1
-    gateways: dict[int, _Gateway] = field(default_factory=dict)
+    gateways: dict[int, _Gateway] = {}
     problem: str | None = None  # The last one reported. Empty if traced, and None if not yet known.
 
 

@@ -7,10 +7,10 @@ import secrets
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
 from typing import Final
 
-from msgspec import to_builtins
+from msgspec import Struct, to_builtins
+from msgspec.structs import replace
 
 from sos.base.errors import StartRefused
 from sos.cli.target.directories import DEMO_STATE_FILE
@@ -96,8 +96,7 @@ def demo_configs(count: int, directory: str, s3_port: int, admin_port: int) -> l
     ]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _SavedState:
+class _SavedState(Struct, frozen=True, kw_only=True):
     """The state that a demo with ``--data`` needs at its next start."""
 
     cluster_key: str

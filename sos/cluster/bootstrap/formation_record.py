@@ -4,22 +4,22 @@ import base64
 import hashlib
 import hmac
 from collections.abc import Mapping
-from dataclasses import replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
 from sos.base.errors import StartRefused
 from sos.base.features import LEVEL
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.timing.clock import IdSource
-from sos.base.values import value
 from sos.catalog.schema.model import AccessKeyId, FormationRecord, Member, NodeId
 from sos.cluster.bootstrap.formation_messages import FormationReport
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.parsers import Seed
 
 
-@value()
-class FormationConfig:
+class FormationConfig(Struct, frozen=True, kw_only=True):
     """The configuration with which a node forms or joins a cluster.
 
     The root keys are None unless they are configured. ``join`` lists addresses of an existing

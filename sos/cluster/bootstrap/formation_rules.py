@@ -15,10 +15,9 @@ from collections.abc import Mapping, Sequence
 from enum import Enum
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from sos.base.names.node_id import name_of
-from sos.base.values import value
 from sos.base.wire import Fixed, Id, Node
 from sos.raft.api import NodeId
 from sos.raft.messages import MEMBERS_MAX
@@ -42,8 +41,7 @@ class Promise(Fixed, frozen=True):
     nodes: Annotated[tuple[Node, ...], Meta(max_length=MEMBERS_MAX)]
 
 
-@value()
-class FormationState:
+class FormationState(Struct, frozen=True, kw_only=True):
     """A node's formation state. ``promise`` is None while it is empty, and is kept once formed."""
 
     node: NodeId

@@ -9,16 +9,17 @@ before they move any old data. The three parts of the directory, ``journal/``, `
 import os
 import re
 import threading
-from dataclasses import replace
 from operator import ne
 from shlex import quote
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, DiskFull, FatalStop, StartRefused
 from sos.base.text.advice import KEEP_ADVICE, REJOIN_ADVICE
 from sos.base.timing.clock import IdSource
-from sos.base.values import value
 from sos.blob.disks.record import RECORD_NAME
 from sos.cluster.bootstrap import quarantine
 from sos.cluster.bootstrap.identity_file import (
@@ -74,8 +75,7 @@ NAME_PATTERN: Final = re.compile(r"[a-z0-9-]{1,32}")
 _MARK: Final = re.compile(rb"[0-9a-f]{16}\n")
 
 
-@value()
-class _PendingSuccessor:
+class _PendingSuccessor(Struct, frozen=True, kw_only=True):
     """The state of a successor that is not durable yet. ``old`` is None if it is unreadable."""
 
     old: Identity | None
@@ -551,8 +551,7 @@ def lock_stopped(disk: Disk, path: str) -> Lock:
     return lock_directory(disk, path)
 
 
-@value()
-class FoundIdentity:
+class FoundIdentity(Struct, frozen=True, kw_only=True):
     """An identity read from disk. ``is_copy`` means that a newer original may exist elsewhere."""
 
     identity: Identity

@@ -3,8 +3,9 @@
 import base64
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.features import check_version
-from sos.base.values import value
 from sos.catalog.schema.codec import has_formation_level
 from sos.catalog.schema.model import NodeId
 from sos.host.storage.atomic_file import decode_document, encode_document
@@ -22,8 +23,7 @@ _VERSION_CHECKPOINTS: Final = 4
 _VERSION_FORMATION_LEVEL: Final = 5
 
 
-@value()
-class PreviousIncarnation:
+class PreviousIncarnation(Struct, frozen=True, kw_only=True):
     """What a wiped member was before it got its new incarnation.
 
     - ``incarnation`` is the old incarnation, or "" if unknown.
@@ -40,15 +40,13 @@ class PreviousIncarnation:
     cluster_id: bytes = b""
 
 
-@value()
-class Empty:
+class Empty(Struct, frozen=True, kw_only=True):
     """This incarnation has not promised to form a cluster, and belongs to none."""
 
     returned: PreviousIncarnation | None = None
 
 
-@value()
-class Prepared:
+class Prepared(Struct, frozen=True, kw_only=True):
     """The node promised to form this cluster in this round. ``record`` is the encoded record."""
 
     round_number: int
@@ -56,8 +54,7 @@ class Prepared:
     record: bytes
 
 
-@value()
-class Formed:
+class Formed(Struct, frozen=True, kw_only=True):
     """The node permanently belongs to this cluster. The catalog starts from ``record``."""
 
     cluster_id: bytes
@@ -67,8 +64,7 @@ class Formed:
 Formation = Empty | Prepared | Formed
 
 
-@value()
-class Identity:
+class Identity(Struct, frozen=True, kw_only=True):
     """The contents of the identity file.
 
     - ``boot`` increases with each start, and ``epoch`` with each `sos recover`.

@@ -24,9 +24,10 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.errors import DAMAGE_NOTE_NAME
 from sos.base.features import check_version
-from sos.base.values import value
 from sos.cluster.bootstrap.identity_file import Identity
 from sos.host.storage.atomic_file import (
     decode_document,
@@ -51,8 +52,7 @@ _VERSION: Final = 1
 _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 
 
-@value()
-class DamageNote:
+class DamageNote(Struct, frozen=True, kw_only=True):
     """A record that ``incarnation`` is damaged. A note about another incarnation is obsolete.
 
     ``until_epoch`` is set by `sos recover`: the damage is repaired once the identity has reached
@@ -69,8 +69,7 @@ class DamageNote:
         return self.incarnation == identity.incarnation and not is_repaired
 
 
-@value()
-class QuarantineEntry:
+class QuarantineEntry(Struct, frozen=True, kw_only=True):
     """One quarantined directory. ``is_only_copy`` means that no other catalog has its writes."""
 
     path: str

@@ -3,9 +3,10 @@
 import errno
 import os
 from collections.abc import Sequence, Set
-from dataclasses import replace
 from pathlib import Path
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.errors import Corruption, FatalStop, SosError, StartRefused
 from sos.base.timing.clock import IdSource

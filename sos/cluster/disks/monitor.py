@@ -11,12 +11,14 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
 from pathlib import Path
 from shlex import quote
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from sos.base.disk_health import spare_silent_s_max, spin_up_s, stretches_deadlines
 from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage
@@ -53,8 +55,7 @@ _RETRY_S: Final = 10.0
 _RETRY_S_MAX: Final = 3600.0
 
 
-@dataclass(slots=True)
-class _Watch:
+class _Watch(Struct):
     """What the core knows about a disk beyond the record. Times are those of the event loop."""
 
     usage: DiskUsage | None = None

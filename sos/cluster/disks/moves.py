@@ -7,9 +7,11 @@ durable state, so a drain continues after any restart.
 import asyncio
 import os
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import DiskFull, Unavailable, is_shortage
 from sos.base.reporting.telemetry import log
@@ -27,8 +29,7 @@ _NOTICE_S: Final = 3 * FOLLOW_S  # Every running gateway has read a new record a
 _RETRY_S: Final = 5.0
 
 
-@dataclass(slots=True)
-class DrainProgress:
+class DrainProgress(Struct):
     """The progress of a drain since it began, or since the core last started."""
 
     path: str

@@ -8,15 +8,15 @@ fields when they rewrite the record of disks.
 
 import os
 from contextlib import closing
-from dataclasses import replace
 from enum import Enum, auto
 from typing import Final
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import Corruption, StartRefused
 from sos.base.timing.clock import IdSource
-from sos.base.values import value
 from sos.blob.disks.record import DiskRecord, Marker, read_record
 from sos.cluster.bootstrap.identity import read_identity
 from sos.host.storage.atomic_file import decode_document, encode_document, write_file
@@ -35,8 +35,7 @@ class Ownership(Enum):
     TAKEN = auto()  # Another directory has taken the disk over from this one.
 
 
-@value()
-class Owner:
+class Owner(Struct, frozen=True, kw_only=True):
     """A data directory as the owner of disks."""
 
     token: str

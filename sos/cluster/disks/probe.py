@@ -9,9 +9,10 @@ from copy import replace
 from functools import lru_cache
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.errors import Corruption, FatalStop, Shortage, is_shortage
 from sos.base.limits import BLOB_RESERVE_BYTES
-from sos.base.values import value
 from sos.blob.disks.record import MARKER_NAME, Marker, read_marker, write_marker
 from sos.blob.store.layout import prepare_directories, write_test_file
 from sos.cluster.disks.device_read import read_from_device
@@ -35,8 +36,7 @@ _NOT_NAMED: Final = (
 )
 
 
-@value()
-class Claim:
+class Claim(Struct, frozen=True, kw_only=True):
     """A node's request to use a disk. ``is_named`` means that an operator has named the disk."""
 
     marker: Marker

@@ -2,9 +2,10 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DISK, StartRefused
 from sos.blob.disks.record import DiskRecord, KnownDisk, Marker

@@ -7,10 +7,11 @@ leader with a full disk ignores that interval, because no write succeeds while i
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.disk_health import HANDOVER_SLOW_FOR_S, DiskClass, classify, is_clearly_faster
 from sos.base.free_space import UploadRoom
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
 # If a majority was rolled back, this delay lets the member with the newer state stop first, while
@@ -23,8 +24,7 @@ _RETRY_S: Final = 5.0  # A transfer fails if the target does not catch up in tim
 _TRANSFER_INTERVAL_S: Final = 60.0
 
 
-@value()
-class DiskReport:
+class DiskReport(Struct, frozen=True, kw_only=True):
     """A node's report on its disk.
 
     - ``sync_s``: the typical duration of a journal sync, or None if there are too few samples.
@@ -58,8 +58,7 @@ class DiskReport:
         return self.wait_s if self.wait_s > self.finished_s else self.unfinished_s
 
 
-@value()
-class Successor:
+class Successor(Struct, frozen=True, kw_only=True):
     """A voter that is connected, is up to date and has a running gateway."""
 
     node: NodeId

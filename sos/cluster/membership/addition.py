@@ -1,7 +1,8 @@
 """The rules for adding a member. Pure."""
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.limits import MIB
 from sos.base.names.roles import Role

@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.limits import EPHEMERAL_PORTS
 from sos.base.names.roles import Role
 from sos.config.parsers import NAME_PATTERN
@@ -69,8 +71,7 @@ class Change:
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChangeResponse:
+class ChangeResponse(Struct, frozen=True, kw_only=True):
     """The response to a membership change request.
 
     - ``reason``: a sentence that explains a final state.
@@ -82,7 +83,7 @@ class ChangeResponse:
     state: ChangeState
     reason: str = ""
     step: str = ""
-    progress: Mapping[str, int] = field(default_factory=dict)
+    progress: Mapping[str, int] = {}
     eta_s: float | None = None
     needs_operator: bool = False
 

@@ -16,15 +16,15 @@ checks unless it adds the second member.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import field
 from typing import Final
+
+from msgspec import Struct, field
 
 from sos.base.features import LEVEL, LEVEL_BASE, LEVEL_TRANSACTIONS
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.reporting.snapshot_progress import SnapshotProgress
-from sos.base.values import value
 from sos.catalog.census import Census
 from sos.catalog.schema.model import Member, NodeId, Removal
 from sos.cluster.peers.join_candidates import JoinCandidate
@@ -43,8 +43,7 @@ _NEAR_ENTRIES: Final = 1000
 PROMOTION_LAG_ENTRIES_MAX: Final = 64
 
 
-@value()
-class Absent:
+class Absent(Struct, frozen=True, kw_only=True):
     """The reason why a node does not connect. If ``is_permanent``, waiting cannot help."""
 
     address: str
@@ -52,8 +51,7 @@ class Absent:
     is_permanent: bool
 
 
-@value()
-class RemovalCheckState:
+class RemovalCheckState(Struct, frozen=True, kw_only=True):
     """The state of the removal check (``removal_check``). The default means that it has passed.
 
     - ``is_due``: the check must be started.
@@ -69,8 +67,7 @@ class RemovalCheckState:
     unrepaired: int = 0
 
 
-@value()
-class LeaderView:
+class LeaderView(Struct, frozen=True, kw_only=True):
     """The leader's view of the cluster, which is the input to every membership decision.
 
     ``connected`` includes the leader itself.
@@ -82,52 +79,52 @@ class LeaderView:
     commit_index: int
     connected: frozenset[NodeId]
     # How long each disconnected member has been unreachable.
-    unreachable_s: Mapping[NodeId, float] = field(default_factory=dict)
+    unreachable_s: Mapping[NodeId, float] = {}
     # How long a member must be unreachable before a wiped node may replace it.
     away_s_min: float = 10.0
     # Join candidates, which are neither listed nor removed.
-    candidates: Mapping[NodeId, JoinCandidate] = field(default_factory=dict)
+    candidates: Mapping[NodeId, JoinCandidate] = {}
     learners: frozenset[NodeId] = frozenset()  # The candidates that currently receive the log.
     # The reason for each learner whose blob port has not responded to a probe. The reason is empty
     # until a probe has failed.
-    unreached: Mapping[NodeId, str] = field(default_factory=dict)
-    match_index: Mapping[NodeId, int] = field(default_factory=dict)  # Covers members and learners.
+    unreached: Mapping[NodeId, str] = {}
+    match_index: Mapping[NodeId, int] = {}  # Covers members and learners.
     # The applied index that each node last reported.
-    applied_index: Mapping[NodeId, int] = field(default_factory=dict)
+    applied_index: Mapping[NodeId, int] = {}
     in_sync: frozenset[NodeId] = frozenset()
     # Members that still lack erasure fragments. ``in_sync`` covers only replicas.
     awaiting_fragments: frozenset[NodeId] = frozenset()
     # The number of missing replicas of each member whose inventory was compared.
-    blobs_missing: Mapping[NodeId, int] = field(default_factory=dict)
+    blobs_missing: Mapping[NodeId, int] = {}
     # The number of lost blobs of each member that misses only lost blobs. A lost blob has no good
     # replica anywhere.
-    blobs_lost: Mapping[NodeId, int] = field(default_factory=dict)
+    blobs_lost: Mapping[NodeId, int] = {}
     census: Census = field(default_factory=Census)  # Empty unless it is current.
     # Members that have reported a missing or failed disk. A member stays in this set until the disk
     # is back and the member's inventory has been compared.
     disk_broken: frozenset[NodeId] = frozenset()
     # The log index at which each member was added.
-    since_index: Mapping[NodeId, int] = field(default_factory=dict)
+    since_index: Mapping[NodeId, int] = {}
     # The estimated remaining time of each running resync.
-    eta_s: Mapping[NodeId, float] = field(default_factory=dict)
+    eta_s: Mapping[NodeId, float] = {}
     # The last error of each resync that keeps failing.
-    failing: Mapping[NodeId, str] = field(default_factory=dict)
+    failing: Mapping[NodeId, str] = {}
     # The progress of each snapshot transfer, by receiving node.
-    snapshot_transfers: Mapping[NodeId, SnapshotProgress] = field(default_factory=dict)
+    snapshot_transfers: Mapping[NodeId, SnapshotProgress] = {}
     removals: tuple[Removal, ...] = ()  # Oldest first.
     # The addresses that members announce for themselves.
-    relocated: Mapping[NodeId, JoinCandidate] = field(default_factory=dict)
+    relocated: Mapping[NodeId, JoinCandidate] = {}
     # Nodes that the leader dials without success, by name.
-    absent: Mapping[str, Absent] = field(default_factory=dict)
+    absent: Mapping[str, Absent] = {}
     level: int = LEVEL_BASE  # The feature level that a candidate must support.
     supported_level: int = LEVEL  # The highest feature level that every member supports.
     # The master keys in use that each node lacks. None if the node has not reported its keys yet.
-    missing_master_keys: Mapping[NodeId, tuple[str, ...] | None] = field(default_factory=dict)
+    missing_master_keys: Mapping[NodeId, tuple[str, ...] | None] = {}
     disk_low: frozenset[NodeId] = frozenset()  # Nodes that accept no blobs.
     disk_full: frozenset[NodeId] = frozenset()  # Nodes that accept no log entries either.
     disk_stalled: frozenset[NodeId] = frozenset()  # Nodes without evidence that their disks work.
     # The wall clock of each voter that has reported it.
-    clocks_ms: Mapping[NodeId, int] = field(default_factory=dict)
+    clocks_ms: Mapping[NodeId, int] = {}
     removal_check: RemovalCheckState = field(default_factory=RemovalCheckState)
     replicas: int | None = None  # None under full replication.
     erasure: Scheme | None = None
@@ -178,23 +175,20 @@ class LeaderView:
         return " and ".join(reasons)
 
 
-@value()
-class ProposeList:
+class ProposeList(Struct, frozen=True, kw_only=True):
     """Step: propose this list, which differs from the effective list in one member."""
 
     members: MemberList
     why: str
 
 
-@value()
-class TransferLeadership:
+class TransferLeadership(Struct, frozen=True, kw_only=True):
     """Step: transfer leadership, because the leader itself is being removed or demoted."""
 
     why: str
 
 
-@value()
-class Wait:
+class Wait(Struct, frozen=True, kw_only=True):
     """Step: wait, because no progress is possible now.
 
     - ``is_near``: the condition is expected within moments, so it is checked on every tick.

@@ -10,10 +10,11 @@ by themselves.
 
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
-from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.membership.promotion import (
     LeaderView,
@@ -31,8 +32,7 @@ from sos.status.terms import ROLES_NEED_UPGRADE
 _NEAR_ENTRIES: Final = 1000
 
 
-@value()
-class Refusal:
+class Refusal(Struct, frozen=True, kw_only=True):
     """The role change is not safe now, and waiting is unlikely to help."""
 
     reason: str

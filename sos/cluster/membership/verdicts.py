@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
-from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.membership.change_types import ChangeResponse, ChangeState
 from sos.cluster.membership.promotion import LeaderView, Step, Wait
@@ -18,8 +19,7 @@ BEING_APPLIED: Final = "the last change of members is being applied"
 ROLE_NAMES: Final = {Role.VOTER: "a voter", Role.STORAGE: "a storage node"}
 
 
-@value()
-class Verdict:
+class Verdict(Struct, frozen=True, kw_only=True):
     """The response to a change and the leader's next step, which is None if there is none."""
 
     answer: ChangeResponse

@@ -6,8 +6,9 @@ member with a blocked blob port misses no log entries.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.timing.clock import Clock
 from sos.blob.rpc.client import PeerClient
@@ -39,8 +40,7 @@ class ProbeBlobPort(Job[None, str | None], frozen=True):
         return None
 
 
-@dataclass(slots=True)
-class _Probe:
+class _Probe(Struct):
     slot: JobSlot[None, str | None]
     error: str | None = ""  # None after a success; empty before the first result.
     has_answered: bool = False  # At least one probe has succeeded.

@@ -10,7 +10,8 @@ rotation.
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from sos.base.errors import Conflict, OutcomeUnknown, StartRefused, Unavailable
 from sos.base.features import LEVEL_QUOTAS

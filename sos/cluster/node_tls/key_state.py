@@ -1,19 +1,22 @@
 """The cluster keys that one node holds, and how they follow the catalog. Pure."""
 
 import hashlib
-from dataclasses import field, replace
 
-from sos.base.values import value
+from msgspec import Struct
+from msgspec.structs import replace
+
+from sos.base.text.redaction import repr_without
 from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase
 from sos.config.cluster_key import plain_key
 
 
-@value(kw_only=False)
-class ClusterKey:
+class ClusterKey(Struct, frozen=True):
     """A key, with the rotation that delivered it. A key from the settings has rotation 0."""
 
-    text: str = field(repr=False)
+    text: str
     rotation: int = 0
+
+    __repr__ = repr_without("text")
 
     @property
     def digest(self) -> str:
@@ -21,8 +24,7 @@ class ClusterKey:
         return hashlib.sha256(b"sos cluster key\n" + plain_key(self.text).encode()).hexdigest()
 
 
-@value()
-class KeyState:
+class KeyState(Struct, frozen=True, kw_only=True):
     """The TLS state that a node needs before its first connection."""
 
     current: ClusterKey

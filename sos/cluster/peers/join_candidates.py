@@ -8,19 +8,19 @@ but the node counts towards no quorum until it is a member.
 from collections.abc import Callable
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_BASE
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 
 _FRESH_S: Final = 3.0
 _KNOWN_MAX: Final = 64  # Bounds memory use. Candidates are authenticated, but one may be faulty.
 
 
-@value()
-class JoinCandidate:
+class JoinCandidate(Struct, frozen=True, kw_only=True):
     """A join candidate's announcement."""
 
     node: NodeId

@@ -4,6 +4,7 @@ from collections.abc import Collection
 from math import inf
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.disk_health import (
@@ -24,7 +25,6 @@ from sos.base.names.node_id import name_of
 from sos.base.reporting.snapshot_progress import SnapshotProgress
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
-from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.peers.messages import ConnectivityReport, LogEnd, NodeReport, TlsReport, WallClock
@@ -41,8 +41,7 @@ _UP_TO_DATE_S: Final = 1.5
 ABSENT_LEVEL_S: Final = 600.0
 
 
-@value()
-class _ReceivedReport:
+class _ReceivedReport(Struct, frozen=True, kw_only=True):
     """A report, with this node's time when it arrived."""
 
     at: float

@@ -5,6 +5,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.errors import (
     EXIT_DAMAGE,
     EXIT_DISK,
@@ -13,7 +15,6 @@ from sos.base.errors import (
     StartRefused,
 )
 from sos.base.text.advice import REJOIN_ADVICE
-from sos.base.values import value
 from sos.catalog.integrity import check_markers
 from sos.catalog.integrity.probe import probe_outcome
 from sos.catalog.schema.model import NodeId
@@ -31,8 +32,7 @@ from sos.raft.log.journal import FileJournal
 _STALL_S_MAX: Final = 60.0  # The check may take any time, as long as it makes progress.
 
 
-@value()
-class OpenDirectory:
+class OpenDirectory(Struct, frozen=True, kw_only=True):
     """A locked data directory whose boot number has been incremented for this start."""
 
     lock: Lock

@@ -13,17 +13,18 @@ The command runs on a stopped node, and follows these rules (see docs/internals/
 
 from collections.abc import Collection, Iterator, Sequence, Set
 from contextlib import closing, suppress
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
 from sos.base.names.node_id import NODE_ID, incarnation_of, name_of
 from sos.base.names.roles import Role
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -71,8 +72,7 @@ _SCAN_ENTRIES: Final = 4096
 _SCAN_BYTES: Final = 4 * 1024 * 1024
 
 
-@value()
-class Survey:
+class Survey(Struct, frozen=True, kw_only=True):
     """The state of one stopped data directory.
 
     ``members`` is the effective list. ``counted`` holds the lists whose majorities may have
@@ -97,8 +97,7 @@ class Survey:
     is_learner: bool = False  # The node has entries, but no local list ever named it.
 
 
-@value()
-class RecoveryPlan:
+class RecoveryPlan(Struct, frozen=True, kw_only=True):
     """What a recovery will do.
 
     - ``is_done``: this directory is already in the new epoch.

@@ -10,9 +10,10 @@ to elect a stale leader. See docs/internals/raft.md, "Rolled-back disks".
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
-from sos.base.values import value
 from sos.status.status_types import MemberStatus
 
 # How long the cluster must be able to do without this node. This spans several of the leader's
@@ -21,8 +22,7 @@ _DISPENSABLE_S: Final = 3.0
 _LEADERLESS_S: Final = 5.0  # An election takes a second or two.
 
 
-@value()
-class ClusterObservation:
+class ClusterObservation(Struct, frozen=True, kw_only=True):
     """A node's current view of the cluster.
 
     - ``acknowledged_index``: the highest acknowledged index according to the leader, which may be

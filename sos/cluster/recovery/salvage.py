@@ -16,16 +16,17 @@ import os
 import subprocess
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from dataclasses import replace
 from enum import Enum
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
 from sos.base.names.node_id import incarnation_of
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.catalog.schema.codec import decode_formation, encode_formation
 from sos.catalog.schema.results import CatalogRepairResult
 from sos.catalog.store.catalog_store import CatalogStore
@@ -77,8 +78,7 @@ class SalvageMode(Enum):
     REPAIRED = "its catalog is rewritten from the intact records"
 
 
-@value()
-class Salvage:
+class Salvage(Struct, frozen=True, kw_only=True):
     """The result of examining a damaged directory.
 
     - ``damage``: what was found.

@@ -1,7 +1,8 @@
 """Builds the report on this node's zone and space."""
 
-from dataclasses import replace
 from functools import cache
+
+from msgspec.structs import replace
 
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config

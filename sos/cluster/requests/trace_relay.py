@@ -5,9 +5,9 @@ Each batch counts all matches so far, so the command detects a loss at any step.
 """
 
 import asyncio
-from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.errors import Conflict
@@ -28,9 +28,8 @@ _GATHER_S: Final = 0.2
 _MAILBOX_BYTES_MAX: Final = 4 * MIB
 
 
-@dataclass(slots=True)
-class _Mailbox:
-    batches: list[tuple[NodeId, Batch]] = field(default_factory=list)
+class _Mailbox(Struct):
+    batches: list[tuple[NodeId, Batch]] = []
     size_bytes: int = 0
 
 

@@ -1,9 +1,10 @@
 """Proposes the steps of tasks, schedules, leases, trimming and sweeping. Runs on the leader."""
 
 from collections.abc import Iterator
-from dataclasses import replace
 from itertools import islice
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.reporting.telemetry import log

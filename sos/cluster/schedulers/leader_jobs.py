@@ -3,9 +3,10 @@
 from collections.abc import Callable
 from typing import Any, Final
 
+from msgspec import Struct
+
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.catalog.store.reading.views import View
 from sos.cluster.schedulers.jobs import Jobs, JobSlot
 from sos.config.model import Config
@@ -14,8 +15,7 @@ from sos.link.jobs import Job, JobFailed
 _RETRY_S: Final = 30.0
 
 
-@value()
-class LeaderJob:
+class LeaderJob(Struct, frozen=True, kw_only=True):
     """Declares a job that the leader's core repeats in its gateway 0.
 
     A change of leader cancels the job, and the new leader starts it at once. The job must therefore

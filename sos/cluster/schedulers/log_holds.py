@@ -6,8 +6,9 @@ core requests the hold and renews it, so the hold expires soon after that core f
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
@@ -22,8 +23,7 @@ _HELD_S: Final = 10.0
 _CAUGHT_UP_ENTRIES: Final = 100  # Fewer entries than any journal retains.
 
 
-@dataclass(slots=True)
-class _Hold:
+class _Hold(Struct):
     fetch: int  # Identifies one download, so that a renewal differs from a new request.
     index: int  # The first entry that the log must keep.
     until_s: float

@@ -2,9 +2,10 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import replace
 from itertools import islice
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log

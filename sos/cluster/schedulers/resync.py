@@ -14,11 +14,11 @@ members, restarts the repairs, so a second loss takes priority at once.
 
 from collections import deque
 from collections.abc import Callable, Sequence, Set
-from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 from typing import Final, NamedTuple
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sos.base.limits import COMPARE_PERIOD_S
@@ -26,7 +26,6 @@ from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.catalog.schema.model import Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
 from sos.cluster.peers.messages import Compared, Comparison
@@ -82,8 +81,7 @@ _FAILING_S: Final = 30.0
 _COMMIT_SAMPLES: Final = 32
 
 
-@value()
-class MemberView:
+class MemberView(Struct, frozen=True, kw_only=True):
     """The leader's current view of one member's or learner's replicas."""
 
     node: NodeId
@@ -139,8 +137,7 @@ class Plan(NamedTuple):
     members: Sequence[Member] = ()
 
 
-@dataclass(slots=True)
-class _Attempt:
+class _Attempt(Struct):
     """A member's running job, or else its most recent job."""
 
     member: MemberView  # The member's state when the job began.
@@ -157,8 +154,7 @@ class _Attempt:
     counts: Counts = field(default_factory=Counts)
 
 
-@dataclass(slots=True)
-class _JobSeries:
+class _JobSeries(Struct):
     """The comparisons or the repairs of one member, which run one at a time."""
 
     job: JobSlot[Counts, Counts]
@@ -205,8 +201,7 @@ class _JobSeries:
             self.retry.fail(self.attempt.ended_at)
 
 
-@dataclass(slots=True)
-class _ResyncState:
+class _ResyncState(Struct):
     """The resync state of one member or learner, kept while it is connected to this leader."""
 
     repairs: _JobSeries

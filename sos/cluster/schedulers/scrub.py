@@ -8,10 +8,11 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from msgspec import Struct
+
 from sos.base.reporting.scrub_figures import ScrubFigures
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.values import value
 from sos.catalog.schema.model import NodeId
 from sos.cluster.peers import messages
 from sos.cluster.schedulers.jobs import Jobs, JobSlot
@@ -26,8 +27,7 @@ _REQUESTS_KEPT: Final = 8
 _REPEAT_S: Final = 12.0
 
 
-@value()
-class _PeerState:
+class _PeerState(Struct, frozen=True, kw_only=True):
     at: float
     state: dict[str, Any]
 

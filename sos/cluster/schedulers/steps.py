@@ -3,9 +3,10 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
+from msgspec import Struct
+
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
-from sos.base.values import value
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.results import Result
 from sos.catalog.store.reading.views import View
@@ -13,8 +14,7 @@ from sos.cluster.time.trusted_clock import ClusterTime
 from sos.status.status_types import Pending
 
 
-@value()
-class StepWork:
+class StepWork(Struct, frozen=True, kw_only=True):
     """One kind of stepwise work. Its progress is in the catalog, so a new leader continues it.
 
     The functions run on Raft's event loop, and must be quick. Their time is None while the

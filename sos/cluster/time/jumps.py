@@ -17,10 +17,11 @@ so the part of a jump that may correct one cannot be confirmed.
 """
 
 from collections.abc import Collection
-from dataclasses import replace
 from typing import Final, NamedTuple
 
-from sos.base.values import value
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.catalog.rules.trusted_time import early_dates
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.trusted_time import TOLERANCE_MS, ClockJump, TrustedTime, WrongDates
@@ -32,8 +33,7 @@ JUMP_MS_MAX: Final = 90 * DAY_MS
 _ITEMS_MAX: Final = 16  # The record holds this many jumps and periods. More are merged.
 
 
-@value()
-class ClockReading:
+class ClockReading(Struct, frozen=True, kw_only=True):
     """What the clocks of a majority show."""
 
     clock_ms: int

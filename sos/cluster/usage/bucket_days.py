@@ -10,9 +10,10 @@ import struct
 import zlib
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from functools import cached_property
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from sos.cluster.usage.layout import DAY_S
 from sos.cluster.usage.sections import Section
@@ -50,8 +51,7 @@ class Period(NamedTuple):
         return abs(self.nearest(time_s) - time_s)
 
 
-@dataclass(frozen=True)
-class Sizes:
+class Sizes(Struct, frozen=True, dict=True):
     """The counters of all buckets at one time."""
 
     entries: bytes  # packed, and sorted by the bucket's id

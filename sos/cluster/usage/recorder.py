@@ -12,11 +12,12 @@ from functools import partial
 from math import inf
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.errors import is_shortage
 from sos.base.reporting.telemetry import log
 from sos.base.reporting.traffic import Traffic
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.cluster.usage.file import UsageFile
 from sos.cluster.usage.layout import MINUTE_S
 from sos.cluster.usage.records import UsageRecords
@@ -32,8 +33,7 @@ _STOP_S_MAX: Final = 2.0  # A disk that hangs must not block a stop.
 Sampler = Callable[[int], Awaitable[None]]
 
 
-@value()
-class Sources:
+class Sources(Struct, frozen=True, kw_only=True):
     """What the recorder reads. No call may block the event loop."""
 
     take_traffic: Callable[[], Traffic]  # Of this node, since the last call.

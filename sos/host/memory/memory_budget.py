@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.errors import QueueFull
 from sos.base.limits import KIB, MIB, READ_AHEAD_BYTES_MAX, STREAMED_BYTES_MAX
-from sos.base.values import value
 from sos.host.memory.control_groups import GROUPS, OWN_GROUPS, group_limits, read_counters
 from sos.host.resources import physical_memory_bytes
 
@@ -60,8 +61,7 @@ class MemoryBudget:
             self.free_bytes += size_bytes
 
 
-@value()
-class MemorySizes:
+class MemorySizes(Struct, frozen=True, kw_only=True):
     """One gateway's budgets in bytes, for ``uploads``, ``responses`` and their ``read_ahead``.
 
     Above a resident size of ``short_at``, the gateway rejects new work. The memory beyond that is

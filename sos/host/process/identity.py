@@ -6,17 +6,17 @@ import os
 import socket
 import sys
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 _SYNCHRONIZE: Final = 0x0010_0000
 _ERROR_INVALID_PARAMETER: Final = 87  # Windows has no process with this id.
 _START_TIME_FIELD: Final = 19  # proc_pid_stat(5), counted from the field after the command name
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessIdentity:
+class ProcessIdentity(Struct, frozen=True):
     """Identifies a process, so that another one on the same machine can tell that it has ended.
 
     ``machine`` is a digest that is equal only where process ids have the same meaning.

@@ -7,13 +7,12 @@ disk and produce every state that a crash may leave (tests/support/faults/simdis
 from contextlib import AbstractContextManager
 from typing import Protocol, runtime_checkable
 
-from sos.base.values import value
+from msgspec import Struct
 
 _Bytes = bytes | bytearray | memoryview
 
 
-@value()
-class FileIdentity:
+class FileIdentity(Struct, frozen=True, kw_only=True):
     """Distinguishes a file from its copies. ``birth_ns`` is 0 if the birth time is unknown."""
 
     inode: int
@@ -30,8 +29,7 @@ class FileIdentity:
         return self.inode == other.inode and (not is_birth_known or self.birth_ns == other.birth_ns)
 
 
-@value()
-class Space:
+class Space(Struct, frozen=True, kw_only=True):
     """The figures of a file system."""
 
     total_bytes: int

@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 from enum import StrEnum
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.host.storage.volumes import Volume
 
 
@@ -29,8 +30,7 @@ class DiskState(StrEnum):
         return self in (DiskState.MISSING, DiskState.FAILED)
 
 
-@value()
-class DiskUsage:
+class DiskUsage(Struct, frozen=True, kw_only=True):
     """One blob directory, with the figures of its file system. A lost disk has only its size."""
 
     path: str

@@ -12,8 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.reporting.log_text import printable
-from sos.base.values import value
 from sos.host.filesystem import lookup
 
 _MOUNTS: Final = Path("/proc/self/mountinfo")
@@ -26,8 +27,7 @@ _CHANGING_INODES: Final = frozenset(
 )
 
 
-@value()
-class Volume:
+class Volume(Struct, frozen=True, kw_only=True):
     """What holds a path. The defaults mean unknown."""
 
     mount_point: str = ""

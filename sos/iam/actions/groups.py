@@ -1,7 +1,8 @@
 """The actions for groups and their members. Pure."""
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.iam.actions.identities import add_identity, identity_result, shown_identity
 from sos.iam.declaration import GROUP, USER, On, action

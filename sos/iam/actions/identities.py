@@ -1,7 +1,8 @@
 """The actions that users, groups and roles have in common. Pure."""
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.identity_tables import folded

@@ -8,9 +8,10 @@ they are first attached. Every action here can be repeated.
 import json
 import re
 from collections.abc import Iterable
-from dataclasses import replace
 from datetime import datetime
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.security.identities import (

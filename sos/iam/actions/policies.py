@@ -1,7 +1,8 @@
 """The actions for managed policies and their versions. Pure."""
 
-from dataclasses import replace
 from typing import Final, Literal
+
+from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import (
     NAME_BYTES_MAX,

@@ -6,13 +6,14 @@ Sources: OpenID Connect Core 1.0, section 3.1; RFC 7636 (PKCE); RFC 9207 (the pa
 import asyncio
 import base64
 import hashlib
-from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 import msgspec
+from msgspec.structs import replace
 
 from sos.base.reporting.telemetry import log
+from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import Clock
 from sos.iam.oidc.issuers import (
     Discovery,
@@ -31,17 +32,18 @@ _NAME_CHARS_MAX: Final = 255
 _NAMES_WAIT_S: Final = 5.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Client:
+class Client(msgspec.Struct, frozen=True, kw_only=True):
     """The console's registration at an issuer."""
 
     provider_id: str
     issuer: Issuer
     client_id: str
-    client_secret: str = field(repr=False)  # empty for a public client
+    client_secret: str  # empty for a public client
     scopes: tuple[str, ...]
     policy_claim: str
     has_level_20_defaults: bool
+
+    __repr__ = repr_without("client_secret")
 
 
 class Attempt(NamedTuple):

@@ -5,7 +5,6 @@ import importlib
 import math
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
@@ -83,8 +82,7 @@ class Published(NamedTuple):
     keys: list[Jwk]
 
 
-@dataclass(slots=True)
-class _Entry:
+class _Entry(msgspec.Struct):
     published: Published | None = None
     fetched_s: float = -math.inf
     failure: str = ""  # why the last fetch failed; empty if it succeeded

@@ -4,12 +4,12 @@ import base64
 import re
 import warnings
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
 from typing import Annotated, Any, Final
 
 import msgspec
 
 from sos.base.errors import SosError
+from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import Clock
 from sos.iam.oidc.issuers import CHOOSE_A_KEY, Issuer, Issuers
 from sos.shared.oidc import TOKEN_CHARS_MAX, Jwk, parse_keys
@@ -50,14 +50,15 @@ class _StandardClaims(msgspec.Struct, frozen=True):
     iat: _Time = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UnverifiedToken:
+class UnverifiedToken(msgspec.Struct, frozen=True, kw_only=True):
     """A well-formed token. Use ``issuer`` only to look up a registered issuer."""
 
-    text: str = field(repr=False)
+    text: str
     header: _Header
     standard: _StandardClaims
     claims: Mapping[str, Any]
+
+    __repr__ = repr_without("text")
 
     @property
     def issuer(self) -> str:
@@ -69,14 +70,13 @@ class UnverifiedToken:
         return [aud] if isinstance(aud, str) else list(aud)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WebIdentity:
+class WebIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """What a verified token says."""
 
     subject: str
     audiences: tuple[str, ...]  # those of the token that are registered; never empty
     claims: Mapping[str, Any]
-    user_info_names: Mapping[str, str] = field(default_factory=dict)  # No policy sees these.
+    user_info_names: Mapping[str, str] = {}  # No policy sees these.
 
     def claim(self, name: str) -> object:
         """Return a claim, or None. Dots select a nested claim, as in ``realm_access.roles``."""

@@ -1,9 +1,10 @@
 """Routes, authenticates and answers the STS and IAM requests on the S3 port."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final
+
+from msgspec import Struct
 
 from sos.base.timing.clock import Clock
 from sos.iam.errors import ValidationError, excerpt
@@ -37,8 +38,7 @@ _PARAMETERS_MAX: Final = 512
 NO_BUCKET: Final = Target(UNSUPPORTED, None, Resource.SERVICE, "", "", "")
 
 
-@dataclass(frozen=True, slots=True)
-class Call:
+class Call(Struct, frozen=True):
     """The sender of a request. ``caller`` may be stale: refresh it in the view that decides."""
 
     caller: Caller
@@ -46,8 +46,7 @@ class Call:
     context: Mapping[str, str]  # the request's condition keys
 
 
-@dataclass(frozen=True, slots=True)
-class Handler:
+class Handler(Struct, frozen=True):
     """One action. ``run`` takes a struct of the type ``arguments``, and returns one or None."""
 
     arguments: type

@@ -6,10 +6,10 @@ parameters and the fields of the body, which are spelled in camel case.
 
 import inspect
 from collections.abc import Callable
-from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from msgspec import NODEFAULT, Struct, defstruct, structs
+from msgspec.structs import replace
 
 from sos.iam.actors import Operator, SignedCaller
 from sos.iam.declaration import Action, On
@@ -26,8 +26,7 @@ class Reply(Struct, frozen=True):
     content: Any
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Route(Action):
+class Route(Action, frozen=True, kw_only=True):
     """``permission`` is the ``admin:`` action. Without one, the function calls ``require``."""
 
     method: str

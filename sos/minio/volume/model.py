@@ -1,12 +1,14 @@
 """The versions that a MinIO volume holds, and the reasons why one cannot be read."""
 
-from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from msgspec import Struct
+
 from sos.base.errors import SosError
+from sos.base.text.redaction import repr_without
 
 SYSTEM_BUCKET: Final = ".minio.sys"
 
@@ -96,17 +98,17 @@ class Layout(NamedTuple):
         return f"{self.folder}/{UUID(bytes=self.data_id)}/part.{part.number}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ObjectKey:
+class ObjectKey(Struct, frozen=True, kw_only=True):
     """What decrypts a body."""
 
-    secret: bytes = field(repr=False)
+    secret: bytes
     stored_parts: tuple[Part, ...]  # With the sizes of their ciphertext.
     has_part_keys: bool  # Each part has a key that is derived from ``secret`` and its number.
 
+    __repr__ = repr_without("secret")
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Version:
+
+class Version(Struct, frozen=True, kw_only=True):
     """A version or a delete marker. Header names are in lower case."""
 
     bucket: str
@@ -117,14 +119,14 @@ class Version:
     size_bytes: int = 0
     etag: str = ""  # Random if MinIO ran with --no-compat.
     parts: tuple[Part, ...] = ()
-    headers: dict[str, str] = field(default_factory=dict)
-    checksums: dict[str, str] = field(default_factory=dict)  # By header name.
-    tags: dict[str, str] = field(default_factory=dict)
+    headers: dict[str, str] = {}
+    checksums: dict[str, str] = {}  # By header name.
+    tags: dict[str, str] = {}
     # Set if the metadata shows that the version cannot be read. Reading the body may still fail.
     unreadable: Unreadable | None = None
     layout: Layout | None = None
     # MinIO's internal fields, without their prefix, if only encryption makes it ``unreadable``.
-    envelope: dict[str, bytes] = field(default_factory=dict)
+    envelope: dict[str, bytes] = {}
     object_key: ObjectKey | None = None  # Set by ``encryption.decrypted``.
 
     @property

@@ -5,7 +5,8 @@ See docs/internals/raft.md.
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from sos.base.errors import EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.reporting.telemetry import log

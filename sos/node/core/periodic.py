@@ -2,8 +2,9 @@
 
 import os
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos import __version__
 from sos.base import features
@@ -34,8 +35,7 @@ from sos.status.capacity_types import StorageReport
 _HOUSEKEEPING_S: Final = 1.0
 
 
-@dataclass(frozen=True, slots=True)
-class PeriodicTask:
+class PeriodicTask(Struct, frozen=True):
     """A function that runs every ``period_s`` seconds."""
 
     period_s: float

@@ -1,15 +1,15 @@
 """The start-up progress of a core, shared by its lifecycle and its request handlers."""
 
 import asyncio
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.local_member import LocalMember
 from sos.node.core.replica import Replica
 
 
-@dataclass(slots=True)
-class CoreState:
+class CoreState(Struct):
     """``CoreProcess`` writes this state. The link and admin handlers only read it.
 
     The handlers serve before the node belongs to a cluster. Until then, ``replica`` and ``disks``

@@ -6,6 +6,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct
+
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.keys import AccessKeys
 from sos.base.features import LEVEL_LARGE_STORES, LEVEL_TRANSACTIONS
@@ -13,7 +15,6 @@ from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.slowdown import Slowdown
-from sos.base.values import value
 from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.codec import decode_formation, encode_command, has_long_report
 from sos.catalog.schema.fields import ID_BYTES
@@ -110,8 +111,7 @@ from sos.status.drive_types import DriveStatus
 _APPLY_GATHER_S: Final = 0.04
 
 
-@value()
-class CoreResources:
+class CoreResources(Struct, frozen=True, kw_only=True):
     """What the core has opened before it runs as a member."""
 
     config: Config

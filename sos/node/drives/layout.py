@@ -3,12 +3,14 @@
 import shlex
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import field, replace
 from pathlib import PurePosixPath
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.errors import ConfigProblems
-from sos.base.values import value
+from sos.base.text.redaction import repr_without
 from sos.cluster.bootstrap.formation_rules import Phase
 from sos.config.drive_paths import DRIVES_MAX, STORE_NAME, given_path
 from sos.host.storage.volumes import Volume
@@ -41,32 +43,31 @@ class DriveOfOtherStore(UnusableDrive):
         super().__init__(reason, DriveState.FOREIGN, "check the mounts")
 
 
-@value()
-class Mount:
+class Mount(Struct, frozen=True, kw_only=True):
     point: str = ""
     # The directory of the file system that is mounted there. In a container, only this changes when
     # the host has not mounted the drive.
     root: str = ""
 
 
-@value()
-class Drive:
+class Drive(Struct, frozen=True, kw_only=True):
     path: str
     mount: Mount
 
 
-@value()
-class Layout:
+class Layout(Struct, frozen=True, kw_only=True):
     """The drives of a store. Every drive stores the layout, and the highest ``revision`` counts."""
 
     store_id: str
-    cluster_key: str = field(repr=False)  # Empty if the operator supplies the key.
+    cluster_key: str  # Empty if the operator supplies the key.
     listen: str  # The node address of the first drive.
     founders: int  # The first ``founders`` drives form the cluster, or join it as voters.
     drives: tuple[Drive, ...]  # A drive keeps its index for ever.
     is_formed: bool = False
     revision: int = 0
     first_name: str = ""  # The name of the single node that the store has grown from, if any.
+
+    __repr__ = repr_without("cluster_key")
 
     def name_of(self, index: int) -> str:
         """Return the node name of a drive: d1, d2 and so on.
@@ -94,16 +95,14 @@ class Layout:
         return replace(self, drives=tuple(drives))
 
 
-@value()
-class Record:
+class Record(Struct, frozen=True, kw_only=True):
     """The content of a drive's record file."""
 
     index: int
     layout: Layout
 
 
-@value()
-class Finding:
+class Finding(Struct, frozen=True, kw_only=True):
     """What is at a path. With a ``problem``, the fields after ``is_absent`` are unknown.
 
     An absent path still has the ``mount`` on which it would be created.
@@ -122,7 +121,9 @@ class Finding:
     node_name: str = ""
     phase: Phase = Phase.EMPTY
     is_confirmed: bool = False
-    authority: bytes = field(default=b"", repr=False)  # The certificate and key behind --https.
+    authority: bytes = b""  # The certificate and key behind --https.
+
+    __repr__ = repr_without("authority")
 
 
 def recorded_layout(findings: Mapping[str, Finding]) -> Layout | None:

@@ -9,13 +9,14 @@ joins as a new incarnation. It keeps its blobs, which repair verifies and report
 import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import closing, suppress
-from dataclasses import replace
 from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import SosError, StartRefused
 from sos.base.names.node_id import name_of
 from sos.base.timing.clock import SystemClock, SystemIds
-from sos.base.values import value
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.store.environment import Environment, LmdbError, begin, open_for_inspection
@@ -28,8 +29,7 @@ from sos.node.drives.layout import Layout, UnusableDrive
 from sos.status.drive_types import DriveState
 
 
-@value()
-class Roster:
+class Roster(Struct, frozen=True, kw_only=True):
     """The present and former members according to one drive's catalog."""
 
     epoch: int = 0
@@ -40,8 +40,7 @@ class Roster:
     has_lost_blobs: bool = False
 
 
-@value()
-class StoredNode:
+class StoredNode(Struct, frozen=True, kw_only=True):
     """The node on a drive. ``node`` is empty if the drive has no readable identity."""
 
     node: str = ""
@@ -107,8 +106,7 @@ def newest_roster(nodes: Iterable[StoredNode]) -> Roster:
     return max(rosters, key=lambda roster: (roster.epoch, roster.applied_index), default=Roster())
 
 
-@value()
-class Placement:
+class Placement(Struct, frozen=True, kw_only=True):
     """How a drive starts."""
 
     index: int

@@ -3,10 +3,11 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.disk_health import HUNG_S
@@ -67,8 +68,7 @@ from sos.workers.resync.snapshot_transfer import SnapshotServer
 _PREPARE_POLL_S: Final = 0.02
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GatewayPlatform:
+class GatewayPlatform(Struct, frozen=True, kw_only=True):
     """A gateway's access to its machine. The simulation substitutes its own implementation."""
 
     clock: Clock
@@ -81,8 +81,7 @@ class GatewayPlatform:
     die: Callable[[FatalStop], None]  # Exits the process. Any thread may call it.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Gateway:
+class Gateway(Struct, frozen=True, kw_only=True):
     """The components of a running gateway that its jobs and services share."""
 
     config: Config
@@ -116,8 +115,7 @@ class Gateway:
         return self.platform.clock
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Base:
+class _Base(Struct, frozen=True, kw_only=True):
     """The parts that the other components are built on: the catalog, the files and the peers."""
 
     config: Config

@@ -11,10 +11,10 @@ import socket
 import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn
 
 import msgspec
+from msgspec import Struct, field
 
 from sos.base.limits import GATEWAY_STOP_S_MAX
 from sos.base.reporting.telemetry import log
@@ -46,8 +46,7 @@ SHARED_BYTES: Final = 256  # The position is at the start, and the disk waits ar
 assert PAGE_BYTES + WAITS_BYTES <= SHARED_BYTES
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Inheritance:
+class Inheritance(Struct, frozen=True, kw_only=True):
     """Everything that a child process receives from its supervisor.
 
     - ``gateway`` is the index of a gateway.
@@ -71,7 +70,7 @@ class Inheritance:
     sockets: dict[str, socket.socket]
     siblings: int | None = None
     usage_file: int | None = None
-    addresses: dict[str, PrivateAddress] = field(default_factory=dict)
+    addresses: dict[str, PrivateAddress] = {}
     position_page: Page = field(default_factory=new_page)
     waits_memory: memoryview = field(default_factory=new_waits_memory)
     key_memory: memoryview = field(default_factory=new_key_memory)

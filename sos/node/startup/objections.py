@@ -2,19 +2,19 @@
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from sos.base.errors import EXIT_USAGE, ConfigProblems, FatalStop, StartRefused
 
 
-@dataclass(slots=True, kw_only=True)
-class Objections:
+class Objections(Struct, kw_only=True):
     """The refusals and warnings of a start. Each list is in order and has no duplicates."""
 
-    refusals: list[str] = field(default_factory=list)
-    waits: list[str] = field(default_factory=list)  # The node would run, but not serve.
-    warnings: list[str] = field(default_factory=list)
-    ignored: list[str] = field(default_factory=list)  # The warnings about a setting without effect.
+    refusals: list[str] = []
+    waits: list[str] = []  # The node would run, but not serve.
+    warnings: list[str] = []
+    ignored: list[str] = []  # The warnings about a setting without effect.
     exit_code: int = EXIT_USAGE  # The exit code of the first refusal.
 
     @contextmanager

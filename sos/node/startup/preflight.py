@@ -9,10 +9,11 @@ import errno
 import os
 from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import closing
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DAMAGE, StartRefused
 from sos.base.names.roles import Role

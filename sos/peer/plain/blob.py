@@ -21,9 +21,10 @@ from collections.abc import Callable
 from enum import IntEnum
 from typing import Final, NamedTuple, Protocol
 
+from msgspec import Struct
+
 from sos.base.errors import Unavailable
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.values import value
 from sos.config.cluster_key import KeyRing
 from sos.peer.frames import FRAME_HEAD, FrameError
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
@@ -59,8 +60,7 @@ class NoCommonVersion(FrameError):
     """The two sides share no protocol version. The message gives both ranges."""
 
 
-@value()
-class Hello:
+class Hello(Struct, frozen=True, kw_only=True):
     """The first frame of a connection, which names the client and the intended server."""
 
     nonce: bytes

@@ -20,8 +20,9 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.names.node_id import NODE_ID, incarnation_of, name_of
-from sos.base.values import value
 from sos.peer.handshake import Acceptance, Claim, Message, common_version
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
@@ -51,8 +52,7 @@ class _Kind(Enum):
     ACCEPTANCE = 3
 
 
-@value()
-class SessionKeys:
+class SessionKeys(Struct, frozen=True, kw_only=True):
     """The keys of one connection, one for each direction."""
 
     send: bytes

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 from zlib import crc32
 
+from msgspec import Struct
+
 from sos.base.features import check_version
-from sos.base.values import value
 
 Entry = tuple[bytes, int, int]  # (command, index, term). PySyncObj reads the fields by position.
 
@@ -38,8 +39,7 @@ _CRC: Final = struct.Struct("<I")
 _BASE: Final = 1
 
 
-@value()
-class SegmentHeader:
+class SegmentHeader(Struct, frozen=True, kw_only=True):
     """The first sector of a segment. It is durable before the file gets its final name.
 
     The segment supersedes all records of earlier segments from ``first_index`` on. With ``base``,
@@ -64,16 +64,14 @@ class RecordHead(NamedTuple):
     term: int
 
 
-@value()
-class StoredVote:
+class StoredVote(Struct, frozen=True, kw_only=True):
     """The highest term that this node has seen, and its vote in that term."""
 
     term: int
     voted_for: str | None
 
 
-@value()
-class ProgressHint:
+class ProgressHint(Struct, frozen=True, kw_only=True):
     """A periodic hint of how much of the log was already durable and committed."""
 
     commit_index: int

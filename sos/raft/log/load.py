@@ -10,11 +10,11 @@ Corruption in the very last batch can look like a torn tail, because nothing sho
 import bisect
 import os
 from array import array
-from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import Struct, field
+
 from sos.base.errors import EXIT_DISK, FatalStop, JournalDamaged
-from sos.base.values import value
 from sos.host.storage.disk_interface import Disk, File
 from sos.raft.log.format import (
     HEADER_BYTES,
@@ -35,8 +35,7 @@ _SCAN_BYTES: Final = 4 * 1024 * 1024
 _ZEROS: Final = bytes(256 * 1024)
 
 
-@dataclass(slots=True, kw_only=True)
-class Segment:
+class Segment(Struct, kw_only=True):
     """A segment file. ``used_bytes`` counts the header and records, but not preallocated space."""
 
     segment_id: int
@@ -52,8 +51,7 @@ class Segment:
         return self.allocated_bytes - self.used_bytes
 
 
-@dataclass(slots=True, kw_only=True)
-class Positions:
+class Positions(Struct, kw_only=True):
     """The location of each entry on disk, in compact arrays because there may be millions."""
 
     first_index: int = 1
@@ -74,17 +72,16 @@ class Positions:
         self.first_index += position
 
 
-@dataclass(slots=True, kw_only=True)
-class Chain:
+class Chain(Struct, kw_only=True):
     """The segments in order of id. ``live`` lists those that are not completely superseded.
 
     The ids are consecutive, and the last segment is always live.
     """
 
-    segments: list[Segment] = field(default_factory=list)
-    live: list[Segment] = field(default_factory=list)
+    segments: list[Segment] = []
+    live: list[Segment] = []
     # The first index of each live segment, in ascending order.
-    starts: list[int] = field(default_factory=list)
+    starts: list[int] = []
 
     def append(self, segment: Segment) -> list[Segment]:
         """Add ``segment`` and return the segments that it completely supersedes."""
@@ -117,8 +114,7 @@ class Chain:
         self.starts.clear()
 
 
-@value()
-class Recovered:
+class Recovered(Struct, frozen=True, kw_only=True):
     """What start-up found in the journal, for the log and for tests."""
 
     entries: int
@@ -126,8 +122,7 @@ class Recovered:
     segments_dropped: int
 
 
-@dataclass(slots=True, kw_only=True)
-class LoadedLog:
+class LoadedLog(Struct, kw_only=True):
     chain: Chain
     positions: Positions
     recovered: Recovered

@@ -9,8 +9,9 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final, Protocol
 
+from msgspec import Struct
+
 from sos.base.limits import KIB, MIB, PEER_UNACKED_BYTES_MAX
-from sos.base.values import value
 from sos.net.connection_errors import reason_of
 from sos.net.listener import adopt
 from sos.peer.credentials import NodeCredentials
@@ -78,8 +79,7 @@ class ConnectionOwner(Protocol):
         ...
 
 
-@value(kw_only=False)
-class Ended:
+class Ended(Struct, frozen=True):
     """The reason why a connection ended.
 
     ``refusal`` and ``detail`` are set if one side refused the other, and ``by_peer`` if the peer

@@ -6,8 +6,9 @@ out of a recovery.
 """
 
 from collections.abc import Callable, Collection
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.limits import PEER_CONFLICT_S_MAX
 from sos.base.timing.clock import Clock, IdSource

@@ -8,12 +8,12 @@ otherwise never rejoin. If both sides dial at once, the connection from the high
 """
 
 from collections.abc import Collection, Mapping
-from dataclasses import field
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.base.names.node_id import NODE_ID, name_of
-from sos.base.values import value
 from sos.peer.handshake import Claim
 from sos.peer.refusals import Refusal, RefusalCode
 from sos.raft import epochs
@@ -23,8 +23,7 @@ from sos.raft.api import NodeId
 _EPOCH_CODES: Final = frozenset({RefusalCode.OLD_EPOCH, RefusalCode.NEW_EPOCH})
 
 
-@value()
-class LocalIdentity:
+class LocalIdentity(Struct, frozen=True, kw_only=True):
     """This node's identity.
 
     ``cluster_id`` is None until the node is formed. ``boot`` counts its starts.
@@ -44,8 +43,7 @@ class LocalIdentity:
         return name_of(self.node)
 
 
-@value()
-class LiveLink:
+class LiveLink(Struct, frozen=True, kw_only=True):
     """The facts about an open connection that ``check_peer`` needs."""
 
     node: NodeId
@@ -56,14 +54,13 @@ class LiveLink:
     is_silent: bool = False
 
 
-@value()
-class KnownPeers:
+class KnownPeers(Struct, frozen=True, kw_only=True):
     """What this node knows about its peers when it checks a claim."""
 
     members: Collection[NodeId] = ()
     removed: Collection[NodeId] = ()
     # The highest boot number seen from each peer.
-    boots: Mapping[NodeId, int] = field(default_factory=dict)
+    boots: Mapping[NodeId, int] = {}
     live: Collection[LiveLink] = ()
     # This node has no entries or votes, and ``members`` are only the founders, who may all be gone.
     is_blank: bool = False

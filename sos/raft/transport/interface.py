@@ -2,8 +2,9 @@
 
 from typing import Final, Protocol
 
+from msgspec import Struct
+
 from sos.base.limits import PEER_DEAD_S, PEER_PING_S
-from sos.base.values import value
 from sos.peer.handshake import Claim
 from sos.peer.refusals import RefusalCode
 from sos.raft.api import NodeId
@@ -14,8 +15,7 @@ UNAUTHENTICATED_MAX: Final = 64
 UNAUTHENTICATED_S_MAX: Final = 5.0
 
 
-@value()
-class TransportSettings:
+class TransportSettings(Struct, frozen=True, kw_only=True):
     """Timeouts and limits of the transport. Tests use small values."""
 
     # Longer than the interval between the members' reports, which therefore replace the pings.
@@ -48,8 +48,7 @@ class FormationHandler(Protocol):
         ...
 
 
-@value()
-class LinkStatus:
+class LinkStatus(Struct, frozen=True, kw_only=True):
     """The status of one dialed peer, or of a join address, which has no name.
 
     ``trouble`` says why the peer is not connected, or warns about an open connection.

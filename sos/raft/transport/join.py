@@ -2,7 +2,8 @@
 
 import asyncio
 from collections.abc import Callable, Collection
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from sos.base.reporting.telemetry import RateLimitedLog
 from sos.base.timing.clock import IdSource
@@ -15,8 +16,7 @@ from sos.raft.transport.dialer import Dialer
 from sos.raft.transport.interface import LinkStatus
 
 
-@dataclass(slots=True)
-class _Join:
+class _Join(Struct):
     dialer: Dialer
     link: NodeConnection | None = None  # The most recent connection.
     name: str = ANY_NAME  # The name of the node that answered before that connection.

@@ -1,8 +1,9 @@
 """Decides which administrative actions a caller has, and which Denies limit them. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from sos.base.names.admin_actions import Admin
 from sos.catalog.schema.model import AccessKeyRecord
@@ -15,8 +16,7 @@ if TYPE_CHECKING:
     from sos.s3.auth.caller import Caller
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Login:
+class Login(Struct, frozen=True, kw_only=True):
     """A valid access key or session, as this node's catalog has it."""
 
     caller: Caller

@@ -4,8 +4,9 @@ The token records the state in which the request was authorized. Apply rejects t
 state has changed.
 """
 
-from dataclasses import replace
 from typing import Any, NamedTuple, cast
+
+from msgspec.structs import replace
 
 from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import (

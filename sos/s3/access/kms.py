@@ -6,8 +6,9 @@ its bucket. The actions of each operation are those of the S3 API reference.
 """
 
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.kms_key import KmsKey

@@ -15,8 +15,9 @@ the handler authorizes all parts again.
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.snapshot_names import window_alias

@@ -6,8 +6,9 @@ the object is resolved against the caller, so a grant is certain. ``prediction``
 
 import re
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,

@@ -11,8 +11,9 @@ import json
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
+
+from msgspec import Struct
 
 from sos.base.text.base64_text import decode_base64
 from sos.base.text.iso_8601 import parse_any_form
@@ -48,8 +49,7 @@ _V4_FIELDS: Final = ("x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz
 _V2_FIELDS: Final = ("awsaccesskeyid", "signature")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PostPolicy:
+class PostPolicy(Struct, frozen=True, kw_only=True):
     """A parsed POST policy.
 
     Each condition is (operator, field, value). ``length`` is the minimum and maximum file size in

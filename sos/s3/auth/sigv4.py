@@ -11,14 +11,14 @@ import hashlib
 import hmac
 import re
 from collections.abc import Container, Iterator
-from dataclasses import dataclass
 from enum import Enum
 from functools import lru_cache
 from itertools import islice
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.limits import CLOCK_SKEW_S_MAX
-from sos.base.values import value
 from sos.catalog.schema.model import ANONYMOUS
 from sos.s3.auth.canonical import canonical_request, canonical_requests, with_removed_headers
 from sos.s3.auth.redaction import HIDDEN, without_secrets
@@ -80,8 +80,7 @@ class PayloadMode(Enum):
 _UNCHUNKED_MODES: Final = (PayloadMode.SIGNED, PayloadMode.UNSIGNED)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Payload:
+class Payload(Struct, frozen=True, kw_only=True):
     """The parsed ``x-amz-content-sha256``.
 
     ``text`` goes into the canonical request. ``sha256`` is set only in the mode SIGNED.
@@ -115,13 +114,11 @@ _KNOWN_PAYLOADS: Final = {
 UNSIGNED: Final = _KNOWN_PAYLOADS[UNSIGNED_PAYLOAD]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Anonymous:
+class Anonymous(Struct, frozen=True, kw_only=True):
     """Marks a request that carries no credentials."""
 
 
-@value(kw_only=False)
-class Claim:
+class Claim(Struct, frozen=True):
     """A parsed but unverified signature. ``signed_headers`` are sorted and in lower case."""
 
     access_key: str
@@ -218,8 +215,7 @@ def parse_authorization(
     return Anonymous()
 
 
-@value(kw_only=False)
-class _Credential:
+class _Credential(Struct, frozen=True):
     """An ``Authorization`` header without its signature. A client sends the same one all day."""
 
     access_key: str

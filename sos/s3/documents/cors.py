@@ -4,11 +4,12 @@ The first matching rule applies. See PutBucketCors in the S3 API, and the Fetch 
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.packing import pack, unpack
-from sos.base.values import value
 from sos.s3.errors import InvalidRequest, MalformedXML
 from sos.s3.protocol.xml import XmlNode, local_name, parse_document
 from sos.shared.xml_text import document, element
@@ -31,8 +32,7 @@ _VARY: Final = (
 )
 
 
-@value()
-class CorsRule:
+class CorsRule(Struct, frozen=True, kw_only=True):
     """One ``CORSRule``. A ``*`` in an origin or a header matches any characters."""
 
     origins: tuple[str, ...]

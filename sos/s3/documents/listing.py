@@ -19,8 +19,9 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.limits import LIST_KEYS_MAX
-from sos.base.values import value
 from sos.catalog.schema.model import BucketRecord, UploadId
 from sos.s3.errors import InvalidArgument
 
@@ -38,8 +39,7 @@ _KEYS_DOMAIN: Final = b"sos list keys\x00"
 _BUCKETS_DOMAIN: Final = b"sos list buckets\x00"
 
 
-@value()
-class ListParameters:
+class ListParameters(Struct, frozen=True, kw_only=True):
     """The parameters that all listings of keys share.
 
     ``delimiter`` is empty if there is none. ``max_keys`` is at most 1,000.
@@ -191,8 +191,7 @@ def _incorrect_token(token: str) -> InvalidArgument:
 
 
 # --- buckets --------------------------------------------------------------------------------------
-@value()
-class BucketPage:
+class BucketPage(Struct, frozen=True, kw_only=True):
     """One page of a ListBuckets. ``next_token`` is None on the last page."""
 
     buckets: tuple[BucketRecord, ...]

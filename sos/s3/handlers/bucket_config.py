@@ -9,10 +9,11 @@ from collections.abc import Callable, Mapping
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import Struct
+
 from sos.base.errors import NotAllowed
 from sos.base.features import LEVEL_ACCESS_CONTROL
 from sos.base.reporting.telemetry import log
-from sos.base.values import value
 from sos.catalog.rules.buckets.lifecycle import pause_scope
 from sos.catalog.rules.feed.webhooks import webhook_names
 from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
@@ -140,8 +141,7 @@ _NEWER_SETTINGS: Final = [
 ]
 
 
-@value()
-class _DocumentType:
+class _DocumentType(Struct, frozen=True, kw_only=True):
     """How one type of document is parsed, stored and rendered.
 
     - ``default`` applies to a bucket that has never been configured, if it is not None.

@@ -1,9 +1,10 @@
 """Serves the mirror API. No other S3 operation returns ciphertext or a data key."""
 
 from collections.abc import Awaitable
-from dataclasses import replace
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.kms_key import KmsKey

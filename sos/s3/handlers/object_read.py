@@ -2,9 +2,10 @@
 
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.errors import Corruption
 from sos.base.timing.clock import Clock
-from sos.base.values import value
 from sos.catalog.schema.fields import NO_HEADERS
 from sos.catalog.schema.model import STANDARD_CLASS, ObjectRecord, StoredHeaders
 from sos.catalog.schema.results import Rejection
@@ -292,8 +293,7 @@ def _restricted_headers(
     return headers
 
 
-@value(kw_only=False)
-class ReadPlan:
+class ReadPlan(Struct, frozen=True):
     """The status and headers of a read, and the bytes ``[start, stop)`` to send."""
 
     status: int

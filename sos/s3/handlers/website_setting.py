@@ -3,8 +3,9 @@
 AWS's clients cannot state the extensions, so a PUT keeps those that its document omits.
 """
 
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.admin_actions import DEPLOY_WEBSITE

@@ -5,9 +5,10 @@ signatures cover the bytes as they were sent.
 """
 
 import re
-from dataclasses import replace
 from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes
+
+from msgspec.structs import replace
 
 from sos.base.limits import HEADER_BYTES_MAX
 from sos.s3.errors import InvalidArgument, InvalidURI, RequestHeaderSectionTooLarge

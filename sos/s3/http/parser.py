@@ -12,8 +12,9 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.limits import HEADER_BYTES_MAX, KIB, REQUEST_LINE_BYTES_MAX
-from sos.base.values import value
 
 # A head over HEADER_BYTES_MAX is still read to its end, so that the connection stays usable after
 # the error response. A head over this limit closes the connection.
@@ -79,8 +80,7 @@ class WireError(Exception):
         self.too_large = too_large
 
 
-@value(kw_only=False)
-class WireHead:
+class WireHead(Struct, frozen=True):
     """A parsed request line and headers. The raw bytes are kept, because signatures cover them."""
 
     method: str

@@ -7,8 +7,9 @@ Without that threshold, each new connection would evict the previous one, and no
 
 from collections import OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.limits import KIB
 
@@ -22,8 +23,7 @@ _EVICTION_SHARE: Final = 4  # eviction starts above a quarter of a limit
 STALLED_AFTER_S: Final = 2.0  # a normal client has authenticated by then
 
 
-@dataclass(slots=True, kw_only=True)
-class _Entry:
+class _Entry(Struct, kw_only=True):
     since_s: float
     size_bytes: int = 0
 

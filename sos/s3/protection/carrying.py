@@ -11,7 +11,8 @@ confirms the namesake. The grant matches again if the policy returns to its orig
 """
 
 import json
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.rules.security.identity_reader import IdentityReader

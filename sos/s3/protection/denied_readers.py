@@ -11,9 +11,11 @@ same value in both buckets, so a restriction that covers both is no difference.
 import asyncio
 import re
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord
@@ -70,8 +72,7 @@ _Condition = tuple[str, str, frozenset[str], bool]
 _Conditions = frozenset[_Condition]  # Those of one statement that depend on the request.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PlannedCopy:
+class PlannedCopy(Struct, frozen=True, kw_only=True):
     """The access rules of a source, and those that its copy has or would get."""
 
     source: BucketRules
@@ -80,7 +81,7 @@ class PlannedCopy:
     is_of_snapshot: bool = False  # A Deny on the source's history then counts too.
     has_older_tags: bool = False  # An object of the copy may lack a tag that it has in the source.
     # The result of ``denies_by_holder`` in a backup. These Denies apply by the holder's name.
-    former_denies: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    former_denies: Mapping[str, Sequence[str]] = {}
 
 
 def denies_by_holder(rows: RowReader, bucket: str) -> dict[str, list[str]]:

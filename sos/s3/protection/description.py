@@ -2,8 +2,9 @@
 
 import hashlib
 from collections.abc import Iterator
-from dataclasses import replace
 from functools import lru_cache
+
+from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default
 from sos.catalog.rules.buckets.lifecycle import is_paused

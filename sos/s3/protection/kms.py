@@ -5,8 +5,9 @@ name the key, and SOS rewrites neither. Only MinIO mode serves such objects to a
 """
 
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.buckets.protection import BucketProtection

@@ -2,8 +2,9 @@
 
 import re
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.limits import OBJECT_BYTES_MAX
 from sos.s3.auth.sigv4 import Payload

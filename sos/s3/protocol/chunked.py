@@ -8,8 +8,9 @@ input is split. Source: S3 API, Signature Version 4 chunked uploads and trailing
 import hashlib
 import hmac
 import re
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.s3.auth.sigv4 import Verified
 from sos.s3.errors import (
@@ -35,8 +36,7 @@ _NAME: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", re.ASCII)  # token, RF
 _SIGNATURE_NAME: Final = "x-amz-trailer-signature"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChunkSigning:
+class ChunkSigning(Struct, frozen=True, kw_only=True):
     """The values from the request's signature that seed the chain of chunk signatures."""
 
     signing_key: SigningKey

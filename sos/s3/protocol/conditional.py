@@ -13,7 +13,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.model import ALWAYS, SOURCE_ALWAYS, CopySourceCondition, WriteCondition
 from sos.s3.errors import (
     FeatureNotImplemented,
@@ -42,8 +43,7 @@ _DIGITS_MAX: Final = 19
 
 
 # --- reads: request types -------------------------------------------------------------------------
-@value()
-class RangeFrom:
+class RangeFrom(Struct, frozen=True, kw_only=True):
     """The inclusive range ``bytes=first-last``. If ``last`` is None, it runs to the end."""
 
     text: str
@@ -51,16 +51,14 @@ class RangeFrom:
     last: int | None
 
 
-@value()
-class RangeSuffix:
+class RangeSuffix(Struct, frozen=True, kw_only=True):
     """The range ``bytes=-length``, which selects the end of the object."""
 
     text: str
     length: int
 
 
-@value()
-class ReadConditions:
+class ReadConditions(Struct, frozen=True, kw_only=True):
     """The ``If-*``, ``Range`` and ``partNumber`` values of a GET or HEAD. None means not sent.
 
     ETags are unquoted. ``if_match`` omits weak ETags, which never match. ``if_range`` is an ETag or
@@ -80,13 +78,11 @@ UNCONDITIONAL: Final = ReadConditions()
 
 
 # --- reads: result types --------------------------------------------------------------------------
-@value()
-class Full:
+class Full(Struct, frozen=True, kw_only=True):
     """A 200 response with the whole object."""
 
 
-@value()
-class Partial:
+class Partial(Struct, frozen=True, kw_only=True):
     """A 206 response with the bytes ``[start, stop)``.
 
     ``shows_checksum`` is set in the case where AWS also sends the whole object's checksum.
@@ -97,8 +93,7 @@ class Partial:
     shows_checksum: bool = False
 
 
-@value()
-class NotModified:
+class NotModified(Struct, frozen=True, kw_only=True):
     """A 304 response."""
 
 

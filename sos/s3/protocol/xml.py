@@ -7,9 +7,10 @@ such as ``&#x1;``, which lxml rejects. Listings are also on a hot path.
 import re
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from sos.base.errors import Unavailable
 from sos.base.limits import DELETE_KEYS_MAX, KEY_BYTES_MAX, PARTS_MAX
@@ -52,8 +53,7 @@ _QUOTED_CHARS_MAX: Final = 12_000
 
 
 # --- requests -------------------------------------------------------------------------------------
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DeleteRequest:
+class DeleteRequest(Struct, frozen=True, kw_only=True):
     """The body of a DeleteObjects. With ``quiet``, the response lists only errors."""
 
     quiet: bool

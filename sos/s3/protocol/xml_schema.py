@@ -9,16 +9,17 @@ Source: the request syntax of each operation in the S3 API reference.
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.schema.model import ChecksumAlgorithm
 from sos.shared.dates import parse_iso_ms
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Element:
+class Element(Struct, frozen=True, kw_only=True, dict=True):
     """What an element may contain, and how often it may occur in its parent.
 
     An element has either ``children`` or text. ``read`` takes the text without surrounding

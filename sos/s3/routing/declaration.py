@@ -5,13 +5,12 @@ derived from these declarations. See "An S3 operation" in docs/contributing/chan
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final
 
+from msgspec import Struct
 from msgspec.structs import force_setattr
 
-from sos.base.values import value
 from sos.s3.errors import NoSuchBucket, S3Error
 
 if TYPE_CHECKING:
@@ -53,8 +52,7 @@ class KeyScope(Enum):
 _SCOPES_WITHOUT_ACTIONS: Final = (KeyScope.ACCOUNT, KeyScope.NEW_BUCKET, KeyScope.EACH_KEY)
 
 
-@value(kw_only=False)
-class Request:
+class Request(Struct, frozen=True):
     """The input of an operation's parser: a request that is routed and authenticated."""
 
     bucket: str
@@ -70,8 +68,7 @@ class Request:
     query: Sequence[tuple[str, str]] = ()  # ``params`` with every value of a repeated name
 
 
-@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Declaration[Operation]:
+class Declaration[Operation](Struct, frozen=True, kw_only=True, eq=False):
     """One route to an operation. No field that grants access has a default."""
 
     operation: type[Operation]

@@ -3,9 +3,10 @@
 import re
 import zlib
 from collections.abc import Sequence
-from dataclasses import replace
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.errors import Corruption
 from sos.catalog.schema.model import ObjectRecord

@@ -2,8 +2,9 @@
 
 from collections.abc import Callable, Iterator, Set
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
+
+from msgspec.structs import replace
 
 from sos.base.errors import FeatureNotEnabled, QueueFull
 from sos.base.limits import UPLOADS_AT_ONCE_MAX

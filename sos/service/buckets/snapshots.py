@@ -3,11 +3,12 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.errors import FeatureNotEnabled, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.features import LEVEL_PROTECTION

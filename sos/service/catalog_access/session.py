@@ -10,10 +10,11 @@ The services hold no catalog client, so they cannot read or propose without a se
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
+
+from msgspec.structs import replace
 
 from sos.base.errors import (
     ClockFarAhead,

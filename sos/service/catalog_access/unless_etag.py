@@ -6,7 +6,6 @@ that ETag. The write is therefore atomic, and its log entry needs no feature lev
 
 from typing import Final
 
-from sos.base.values import value
 from sos.catalog.schema.model import ObjectRecord, WriteCondition
 from sos.catalog.schema.results import Rejection
 
@@ -17,8 +16,7 @@ CONDITION_REJECTIONS: Final = (
 )
 
 
-@value()
-class UnlessETag(WriteCondition):
+class UnlessETag(WriteCondition, frozen=True, kw_only=True):
     """Holds unless the key has ``etag``. ``CatalogSession.propose`` replaces it by ``pinned``."""
 
     etag: str

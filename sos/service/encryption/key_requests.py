@@ -1,23 +1,25 @@
 """The key that a request asks for, and the reasons why it cannot be used. Pure."""
 
-from dataclasses import field
 from enum import Enum
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.crypto.cipher import AESGCM, NONCE_BYTES, InvalidTag, derive
 from sos.base.errors import SosError, Unavailable
-from sos.base.values import value
+from sos.base.text.redaction import repr_without
 from sos.catalog.schema.model import Encryption, EncryptionMode, KmsLabel
 
 KEY_BYTES: Final = 32
 _NONCE: Final = bytes(NONCE_BYTES)  # Each wrapping key is derived for one data key.
 
 
-@value(kw_only=False)
-class CustomerKey:
+class CustomerKey(Struct, frozen=True):
     """The 256-bit key of an SSE-C request. Its ``repr`` does not show the key."""
 
-    secret: bytes = field(repr=False)
+    secret: bytes
+
+    __repr__ = repr_without("secret")
 
     def wrap(self, data_key: bytes, salt: bytes) -> bytes:
         return self._cipher(salt).encrypt(_NONCE, data_key, None)

@@ -4,16 +4,17 @@ A data key is stored only in wrapped form: under the master key for SSE-S3, and 
 key for SSE-C. A wrong customer key fails to unwrap it, so nothing else of that key is stored.
 """
 
-from dataclasses import field
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from sos.base.crypto.cipher import derive
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKey, WrappedKey
 from sos.base.errors import FeatureNotEnabled
 from sos.base.features import LEVEL_QUOTAS
 from sos.base.names.kms_key import MASTER_KEY_SETTING
+from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import Clock, IdSource
-from sos.base.values import value
 from sos.catalog.schema.model import Encryption, EncryptionMode
 from sos.catalog.schema.security.encryption import SALT_BYTES
 from sos.catalog.schema.tables import MASTER_KEYS
@@ -34,13 +35,14 @@ _MD5_BYTES: Final = 16
 _KEY_ID_CACHE_S: Final = 0.1
 
 
-@value(kw_only=False)
-class DataKey:
+class DataKey(Struct, frozen=True):
     """An unwrapped data key with its stored form. It lives for one request."""
 
-    secret: bytes = field(repr=False)
+    secret: bytes
     encryption: Encryption
     customer_key: CustomerKey | None = None
+
+    __repr__ = repr_without("secret")
 
     def body_cipher(self) -> BodyCipher:
         """Return the cipher of an object without parts."""

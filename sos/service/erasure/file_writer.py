@@ -7,8 +7,9 @@ fragment of the scheme.
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, suppress
-from dataclasses import dataclass
 from typing import NamedTuple
+
+from msgspec import Struct
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.concurrency import for_each, task_group
@@ -40,8 +41,7 @@ class NewFile(NamedTuple):
     crc64: bytes | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FileWriter:
+class FileWriter(Struct, frozen=True, kw_only=True):
     """Unlike a quorum write, a write here needs every member, and waits for the slowest."""
 
     members: MemberAddresses

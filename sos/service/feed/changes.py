@@ -8,9 +8,10 @@ event also shows every earlier revocation.
 import asyncio
 from collections.abc import Callable
 
+from msgspec import Struct
+
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.timing.ticks import TIMER_RESOLUTION_S
-from sos.base.values import value
 from sos.catalog.rules.feed.feed_state import feed_setting
 from sos.catalog.schema.feed.changes import LEASE_RENEWAL_S, LEASE_S, Event, RenewFeedLease
 from sos.catalog.schema.model import AccessKeyId, BucketRecord
@@ -21,8 +22,7 @@ from sos.service.catalog_access.session import CatalogSession, SessionFactory
 from sos.service.feed.waiters import FeedWaiters
 
 
-@value()
-class FeedQuery:
+class FeedQuery(Struct, frozen=True, kw_only=True):
     """The events that a request selects, and the most that one page holds."""
 
     access_key: AccessKeyId
@@ -32,8 +32,7 @@ class FeedQuery:
     accepts: Callable[[Event], bool] | None = None
 
 
-@value()
-class FeedPage:
+class FeedPage(Struct, frozen=True, kw_only=True):
     """A page of events, and the bucket as of the same view."""
 
     bucket: BucketRecord

@@ -8,10 +8,11 @@ from enum import Enum
 from functools import cache
 from typing import Annotated, Any, Final
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.limits import KIB
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.values import value
 from sos.catalog.schema.fields import NO_HEADERS, Codec, Tags
 from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import (
@@ -39,16 +40,14 @@ def is_from_backup(origin: bytes) -> bool:
 
 
 # --- versions -------------------------------------------------------------------------------------
-@value()
-class Part:
+class Part(Struct, frozen=True, kw_only=True):
     """One part of a multipart version. Every part but the last has at least 5 MiB."""
 
     number: int
     size_bytes: int
 
 
-@value()
-class EncryptedPart:
+class EncryptedPart(Struct, frozen=True, kw_only=True):
     """The salt of a part's ciphertext, and the digests of its plaintext."""
 
     salt: bytes
@@ -56,8 +55,7 @@ class EncryptedPart:
     checksum: Checksum
 
 
-@value()
-class Ciphertext:
+class Ciphertext(Struct, frozen=True, kw_only=True):
     """Describes a body from a backup that is already encrypted, and is stored as it is.
 
     The gateway may lack the key, so it takes over the digests and verifies only the size.
@@ -68,8 +66,7 @@ class Ciphertext:
     parts: tuple[EncryptedPart, ...] = ()  # One for each of ``NewVersion.parts``.
 
 
-@value()
-class NewVersion:
+class NewVersion(Struct, frozen=True, kw_only=True):
     """An object version or a delete marker, which becomes the current version of its key.
 
     ``follows`` is the origin of the version that is current before this one, or None if the key
@@ -105,8 +102,7 @@ class NewVersion:
     kms_label: Annotated[KmsLabel | None, Since(LEVEL_TRUSTED_TIME)] = None  # For a plaintext body.
 
 
-@value()
-class ImportedVersion:
+class ImportedVersion(Struct, frozen=True, kw_only=True):
     """Names an imported version. ``version`` and ``origin`` come from a ``ListedVersion``."""
 
     key: str
@@ -114,8 +110,7 @@ class ImportedVersion:
     origin: bytes
 
 
-@value()
-class Revision:
+class Revision(Struct, frozen=True, kw_only=True):
     """New tags or a new lock for an imported version. None keeps the present value."""
 
     target: ImportedVersion
@@ -123,8 +118,7 @@ class Revision:
     lock: ObjectLock | None = None  # ``ObjectLock()`` removes the legal hold and expired retention.
 
 
-@value()
-class ListedVersion:
+class ListedVersion(Struct, frozen=True, kw_only=True):
     """A version in the cluster. ``origin`` is None if a client or a lifecycle rule wrote it."""
 
     key: str
@@ -158,8 +152,7 @@ class Status(Enum):
     NO_SPACE = 12  # The targets of a missing blob are full. No ingest route returns this.
 
 
-@value()
-class Outcome:
+class Outcome(Struct, frozen=True, kw_only=True):
     """The result of one change. ``reason`` explains a failure to a person."""
 
     status: Status
@@ -171,8 +164,7 @@ class Outcome:
 
 
 # --- buckets --------------------------------------------------------------------------------------
-@value()
-class Setting:
+class Setting(Struct, frozen=True, kw_only=True):
     """A configuration document of a bucket, as an S3 client sends it.
 
     With ``is_stored``, ``document`` has the catalog's encoding, as in a backup. Only that form can
@@ -184,8 +176,7 @@ class Setting:
     is_stored: bool = False
 
 
-@value()
-class BucketInfo:
+class BucketInfo(Struct, frozen=True, kw_only=True):
     """A bucket in the cluster. ``settings`` have the catalog's encoding."""
 
     owner: str  # A canonical id, or "" for the root account.
@@ -195,16 +186,14 @@ class BucketInfo:
     settings: tuple[Setting, ...]
 
 
-@value()
-class BucketLookup:
+class BucketLookup(Struct, frozen=True, kw_only=True):
     """The canonical id of the cluster's root account, and a bucket if it exists."""
 
     root_id: str
     bucket: BucketInfo | None
 
 
-@value()
-class NewBucket:
+class NewBucket(Struct, frozen=True, kw_only=True):
     """A bucket to create. ``account`` is a canonical id or number, or "" for the root account."""
 
     name: str

@@ -1,6 +1,6 @@
 """The session in which the operator writes to a bucket on behalf of its owner."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from sos.catalog.schema.commands import (
     AbortUpload,

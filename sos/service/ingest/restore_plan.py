@@ -1,10 +1,9 @@
 """The message with which a bucket restore asks who could read its result."""
 
-from sos.base.values import value
+from msgspec import Struct
 
 
-@value()
-class RestorePlan:
+class RestorePlan(Struct, frozen=True, kw_only=True):
     """What a bucket restore is about to do. ``PlannedCopy`` explains the last four fields."""
 
     protection: bytes  # The packed ``BucketProtection`` that a new bucket would get.

@@ -3,13 +3,13 @@
 ``encode`` and ``decode`` of ``sos.service.ingest.messages`` convert these messages.
 """
 
-from dataclasses import field
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from sos.base.crypto.cipher import derive
 from sos.base.crypto.key_wrapping import MasterKey
 from sos.base.limits import MIB
-from sos.base.values import value
 from sos.catalog.schema.model import Versioning
 from sos.service.ingest.messages import NewVersion, Setting
 
@@ -20,8 +20,7 @@ WAIT_S_MAX: Final = 20
 KMS_LABELS: Final = "kms_labels"
 
 
-@value()
-class Entry:
+class Entry(Struct, frozen=True, kw_only=True):
     """The state of a key. Versions with the same ``origin`` have the same stored bytes."""
 
     key: str
@@ -30,16 +29,14 @@ class Entry:
     crc64: bytes = b""  # The CRC64NVME of the stored bytes, if they are ciphertext.
 
 
-@value()
-class Page:
+class Page(Struct, frozen=True, kw_only=True):
     """Some entries, or none. ``cursor`` is None in the last page."""
 
     entries: tuple[Entry, ...]
     cursor: str | None
 
 
-@value()
-class Description:
+class Description(Struct, frozen=True, kw_only=True):
     """What a source says about a bucket besides its objects."""
 
     protection: bytes  # A packed ``BucketProtection``.
@@ -75,8 +72,7 @@ class HolderRights(NamedTuple):
     layers: Layers
 
 
-@value()
-class SourceRights:
+class SourceRights(Struct, frozen=True, kw_only=True):
     """The users, roles and keys of the account that owns the source's bucket."""
 
     actions: tuple[str, ...]
@@ -116,8 +112,7 @@ class RoleTrust(NamedTuple):
     trustees: tuple[TrusteeRights, ...]
 
 
-@value()
-class SessionRights:
+class SessionRights(Struct, frozen=True, kw_only=True):
     """Who gets a session in the owner's account. Travels in ``BucketProtection.sessions``."""
 
     issuers: tuple[bytes, ...]  # The digests of all issuers.
@@ -126,8 +121,7 @@ class SessionRights:
     roles: tuple[RoleTrust, ...]  # A role with too many trustees is left out as a whole.
 
 
-@value()
-class Overlap:
+class Overlap(Struct, frozen=True, kw_only=True):
     """Digests of what the target has, and its source has or had."""
 
     holders: tuple[bytes, ...] = ()
@@ -135,8 +129,7 @@ class Overlap:
     former_denies: tuple[bytes, ...] = ()  # In the policy that was set aside.
 
 
-@value()
-class FailoverFacts:
+class FailoverFacts(Struct, frozen=True, kw_only=True):
     """Travels in ``BucketProtection.failover``, so that older nodes of either site skip it."""
 
     rights: SourceRights | None = None  # None if the caller may not know the users.
@@ -144,8 +137,7 @@ class FailoverFacts:
     overlap: Overlap = field(default_factory=Overlap)  # The target replaces this.
 
 
-@value()
-class Round:
+class Round(Struct, frozen=True, kw_only=True):
     """A snapshot that holds every write that the source acknowledged before ``time_ms``."""
 
     lineage: str  # Changes with a reinstall, a recovery, a restore, or a new bucket of this name.
@@ -160,15 +152,13 @@ class Round:
     description: Description | None = None
 
 
-@value()
-class RangeDigest:
+class RangeDigest(Struct, frozen=True, kw_only=True):
     """The digest of one range of an object's stored bytes."""
 
     sha256: bytes
 
 
-@value()
-class Buckets:
+class Buckets(Struct, frozen=True, kw_only=True):
     """The buckets that the caller may mirror."""
 
     cluster: str  # Lets a cluster recognize itself.
@@ -186,8 +176,7 @@ class Buckets:
         return [name for name in self.names if upstream.get(name) not in (cluster, "")]
 
 
-@value()
-class Facts:
+class Facts(Struct, frozen=True, kw_only=True):
     """What `sos mirror verify` compares of an object. Its report shows the names of the fields."""
 
     key: str
@@ -203,8 +192,7 @@ class Facts:
     encryption: bytes  # Empty for an object in clear.
 
 
-@value()
-class Inventory:
+class Inventory(Struct, frozen=True, kw_only=True):
     """The current objects up to the key ``cursor``, which is None in the last page."""
 
     objects: tuple[Facts, ...]

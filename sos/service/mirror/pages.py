@@ -1,8 +1,9 @@
 """Reads the pages that a source sends to a mirror: a snapshot's objects, or its differences."""
 
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.limits import LIST_KEYS_MAX, MIB
 from sos.catalog.rules.history.reads import spans_after

@@ -35,13 +35,16 @@ derived from the caller's secret, and an SSE-C data key stays wrapped under the 
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
+from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default
 from sos.catalog.rules.buckets.lifecycle import is_paused
@@ -119,8 +122,7 @@ def has_objects(view: View, name: str) -> bool:
     return bucket is not None and view.usage(bucket).object_count > 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MirrorSource:
+class MirrorSource(Struct, frozen=True, kw_only=True):
     """Each read is authorized, and checks the lineage. Raises: SourceChanged, NotAllowed."""
 
     call: BucketCall
@@ -131,9 +133,11 @@ class MirrorSource:
     takes_labels: bool  # Every member of the target can store ``aws:kms`` labels.
     describe: Callable[[View, BucketRecord], Description]
     check_decryption: Callable[[str, ObjectRecord], None]  # For a key and its object.
-    secret_key: str = field(repr=False)
+    secret_key: str
     keys: DataKeys
     clock: Clock
+
+    __repr__ = repr_without("secret_key")
 
     async def open_round(self, lease_s: int) -> Round | Rejection:
         """Return the base if it is current, and otherwise a new snapshot."""

@@ -10,10 +10,11 @@ See docs/internals/blob-lifecycle.md, "Pins".
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import Corruption, SosError
 from sos.base.limits import UNLINK_DELAY_S
@@ -35,20 +36,18 @@ _CATALOG_ERRORS: Final = (SosError, LmdbError, OSError)
 assert 2 * _LAG_S_MAX < UNLINK_DELAY_S  # The rest of the delay is for loading and pinning.
 
 
-@dataclass(slots=True)
-class _Watch:
+class _Watch(Struct):
     """What the reads of one object share."""
 
     upload: UploadId
     manifest: Manifest
     readers: int = 0
     loading: asyncio.Task[None] | None = None  # It fills ``loaded``, and then sets ``pins``.
-    loaded: dict[int, Segment] = field(default_factory=dict)  # Whole parts, by number.
+    loaded: dict[int, Segment] = {}  # Whole parts, by number.
     pins: PinKeeper | None = None
 
 
-@dataclass(slots=True)
-class _WatchedSegments:
+class _WatchedSegments(Struct):
     """The ``Segments`` of the bytes ``[start, stop)`` of a watched object."""
 
     manifest: Manifest

@@ -3,7 +3,8 @@
 from collections.abc import AsyncGenerator, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.commands import ListedPart
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -61,8 +62,7 @@ class PutRequest(NamedTuple):
     is_form: bool = False
 
 
-@value()
-class CopyRequest:
+class CopyRequest(Struct, frozen=True, kw_only=True):
     """A CopyObject.
 
     If ``headers`` is None, the source's are kept. An ``algorithm`` makes the service read the bytes

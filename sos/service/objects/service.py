@@ -5,8 +5,9 @@ of applying that command is the answer.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.failpoints import hit

@@ -2,13 +2,13 @@
 
 from typing import NamedTuple
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.model import StoredHeaders
 from sos.catalog.schema.transaction import CopyKey, DeleteKey, KeyCondition, UndoKey
 
 
-@value()
-class PutData:
+class PutData(Struct, frozen=True, kw_only=True):
     """A put whose bytes are in the request. ``acl`` and ``own_objects_only`` are as in PutKey."""
 
     key: str

@@ -3,10 +3,11 @@
 import asyncio
 import secrets
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
+
+from msgspec import Struct
 
 from sos.base.errors import Corruption, ReplicasUnreachable
 from sos.blob.rpc.client import PeerClient
@@ -145,8 +146,7 @@ class AffectedObject(NamedTuple):
 _Blobs = frozenset[BlobId] | SortedIds
 
 
-@dataclass(frozen=True, slots=True)
-class _Sought:
+class _Sought(Struct, frozen=True):
     """The blobs to search for, and the uploads that have one of them as a part."""
 
     blobs: _Blobs

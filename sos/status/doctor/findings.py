@@ -2,7 +2,8 @@
 
 from enum import Enum
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.status.doctor.runbooks import Runbook
 
 
@@ -14,8 +15,7 @@ class Severity(Enum):
     NOTE = "note"
 
 
-@value(kw_only=False)
-class FindingRow:
+class FindingRow(Struct, frozen=True):
     """A finding in a node's reply."""
 
     severity: Severity
@@ -25,8 +25,7 @@ class FindingRow:
     fails_strict: bool
 
 
-@value()
-class Finding:
+class Finding(Struct, frozen=True, kw_only=True):
     """One problem (``what``), the recommended action (``do``), and the runbook for it."""
 
     severity: Severity

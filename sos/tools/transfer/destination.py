@@ -5,8 +5,9 @@
 
 import re
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
 from typing import Final, Protocol
+
+from msgspec import Struct
 
 from sos.base.errors import SosError
 
@@ -39,8 +40,7 @@ class DestinationDenied(DestinationError):
     """The destination is read-only, or this user or key lacks the permission."""
 
 
-@dataclass(frozen=True, slots=True)
-class StoredFile:
+class StoredFile(Struct, frozen=True):
     """One entry of a listing. ``modified_ms`` is by the destination's clock."""
 
     name: str

@@ -24,9 +24,10 @@ import secrets
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.timing.backoff import Backoff
 from sos.host.process.identity import ProcessIdentity, this_process
@@ -157,8 +158,7 @@ async def hold_lock(
                 await contender.release()
 
 
-@dataclass(frozen=True, slots=True)
-class _Rival:
+class _Rival(Struct, frozen=True):
     kind: LockKind
     owner: ProcessIdentity
     idle_s: float

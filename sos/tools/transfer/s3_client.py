@@ -12,9 +12,10 @@ import ssl
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
 from typing import Final, Self
 
+from msgspec import Struct
+from msgspec.structs import replace
 from yarl import URL
 
 from sos.base.errors import StartRefused
@@ -22,7 +23,6 @@ from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER, announce_rise
 from sos.base.reporting.log_text import printable
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
-from sos.base.values import value
 from sos.net.http_connection import ConnectFailed, HandshakeFailed
 from sos.shared.signer import Query, Signer, encode_query
 from sos.shared.signing_keys import EMPTY_SHA256, UNSIGNED_PAYLOAD
@@ -45,8 +45,7 @@ _RENEWALS_MAX: Final = 2
 _CONTENT_RANGE: Final = re.compile(r"bytes (\d{1,20})-(\d{1,20})/")
 
 
-@value()
-class RetryPolicy:
+class RetryPolicy(Struct, frozen=True, kw_only=True):
     """When the client repeats a request. The pause doubles after each failure, with jitter."""
 
     attempts: int = 14  # These take one to two minutes.
@@ -57,8 +56,7 @@ class RetryPolicy:
     stall_s: float = 60.0  # The longest time without a byte in either direction.
 
 
-@value(kw_only=False)
-class _Request:
+class _Request(Struct, frozen=True):
     method: str
     bucket: str
     key: str
@@ -345,8 +343,7 @@ class S3Client:
         return printable(f"{request.method} {self.endpoint}/{path}")
 
 
-@value()
-class Download:
+class Download(Struct, frozen=True, kw_only=True):
     """A reply whose body is still arriving. ``chunks`` yields all of the body or raises."""
 
     status: int

@@ -6,15 +6,15 @@ Source: AWS SDKs and Tools Reference Guide, "Shared config and credentials files
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import field
 from typing import Any, NamedTuple
 lazy import configparser  # Most commands read no profile.
 
+from msgspec import Struct
 lazy from botocore.configloader import build_profile_map
 
 from sos.base.errors import StartRefused
+from sos.base.text.redaction import repr_without
 from sos.base.text.text_input import decode_text, trim
-from sos.base.values import value
 from sos.host.filesystem.user_files import read_file
 
 
@@ -30,15 +30,16 @@ class AwsFiles(NamedTuple):
     merged: dict[str, Any]  # ``config``, with the profiles of both files
 
 
-@value(kw_only=False)
-class Profile:
+class Profile(Struct, frozen=True):
     """The settings of a profile. Those that are nested below ``s3`` replace the general ones."""
 
     name: str
-    values: Mapping[str, str] = field(default_factory=dict, repr=False)  # of both files
+    values: Mapping[str, str] = {}  # of both files
     sts_url: str = ""
     # A profile that `--profile` or another profile names overrides the keys in the variables.
     is_explicit: bool = False
+
+    __repr__ = repr_without("values")
 
     def get(self, setting: str) -> str:
         return self.values.get(setting, "").strip()

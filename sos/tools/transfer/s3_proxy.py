@@ -6,22 +6,23 @@
 import ipaddress
 from base64 import b64encode
 from collections.abc import Mapping
-from dataclasses import field
 
+from msgspec import Struct
 from yarl import URL
 
 from sos.base.errors import StartRefused
+from sos.base.text.redaction import repr_without
 from sos.base.text.text_input import split_list, trim
-from sos.base.values import value
 
 
-@value(kw_only=False)
-class Proxy:
+class Proxy(Struct, frozen=True):
     """A forward proxy. Its password is in ``headers``, so messages may quote ``url``."""
 
     url: URL
     variable: str
-    headers: Mapping[str, str] = field(repr=False)
+    headers: Mapping[str, str]
+
+    __repr__ = repr_without("headers")
 
     @property
     def advice(self) -> str:

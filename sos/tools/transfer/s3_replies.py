@@ -5,11 +5,11 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from msgspec import Struct
 lazy from lxml import etree  # Most commands get only JSON.
 
 from sos.base.errors import SosError
 from sos.base.reporting.log_text import printable
-from sos.base.values import value
 
 type XmlElement = etree._Element  # noqa: SLF001 - the stubs have no public name
 
@@ -98,8 +98,7 @@ class S3Refused(S3ClientError):
         return is_busy and not self.is_full
 
 
-@value()
-class Reply:
+class Reply(Struct, frozen=True, kw_only=True):
     """A complete reply. ``headers`` takes lower-case names. ``raw_headers`` is as sent."""
 
     status: int

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import quote
 
+from msgspec import Struct
 from yarl import URL
 
 from sos.base.errors import StartRefused
-from sos.base.values import value
 from sos.tools.transfer.direct_transport import DirectTransport
 from sos.tools.transfer.s3_endpoint import (
     AWS_HOST,
@@ -35,8 +35,7 @@ _HOST_LABEL: Final = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
 _IP_ADDRESS: Final = re.compile(r"[\d.]+|.*:.*")
 
 
-@value()
-class S3Settings:
+class S3Settings(Struct, frozen=True, kw_only=True):
     """How to reach one S3 store. ``endpoint`` is ``SCHEME://HOST[:PORT][/PATH]``."""
 
     endpoint: str

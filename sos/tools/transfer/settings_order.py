@@ -12,7 +12,8 @@ as a new write. ``LateStep`` lists these settings.
 from collections.abc import Iterator
 from enum import Enum, auto
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, RESTORED_SETTINGS, SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.feed.changes import FeedSetting
@@ -37,8 +38,7 @@ class LateStep(Enum):
     STORE_EVENT_RULES = auto()
 
 
-@value()
-class SettingsOrder:
+class SettingsOrder(Struct, frozen=True, kw_only=True):
     """The order of the settings for one import or restore."""
 
     carried: frozenset[BucketSetting]  # The settings that the copy takes from the original.

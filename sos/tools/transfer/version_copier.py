@@ -5,9 +5,10 @@ The caller reads its source and judges failures. This module orders and batches 
 
 import asyncio
 from collections.abc import AsyncIterable, Awaitable, Callable
-from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.concurrency import Batcher, task_group
 from sos.service.ingest.messages import ImportedVersion, NewVersion, Outcome
@@ -31,8 +32,7 @@ class Result(Enum):
     HELD_BACK = auto()  # It was not tried, because an older version has failed.
 
 
-@dataclass(slots=True)
-class VersionChain:
+class VersionChain(Struct):
     """The versions of one key, oldest first.
 
     A version cannot be inserted below a newer version, so a failure ends the chain.
@@ -41,7 +41,7 @@ class VersionChain:
     current: bytes | None = None  # The origin of the key's current version in the cluster.
     has_failed: bool = False
     # The delete markers with which earlier runs withheld the key.
-    markers: list[ImportedVersion] = field(default_factory=list)
+    markers: list[ImportedVersion] = []
 
     async def append(
         self, origin: bytes, copy: Callable[[bytes | None], Awaitable[Result]]

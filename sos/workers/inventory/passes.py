@@ -2,11 +2,12 @@
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from math import inf
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.limits import INVENTORY_PERIOD_S_MAX, LARGE_STORE_BLOBS, SCRUB_START_S
@@ -38,8 +39,7 @@ class CompletedPass(NamedTuple):
     began_at: float  # The monotonic time, or -inf if the pass began before this process.
 
 
-@dataclass(slots=True, kw_only=True)
-class _Pass:
+class _Pass(Struct, kw_only=True):
     position: Position
     began_at: float
     is_routine: bool

@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from copy import copy
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -52,8 +51,7 @@ class _Reply(Struct):
     error: str | None = None  # The error that ended the order early.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Orders:
+class Orders(Struct, frozen=True, kw_only=True):
     """Sends and receives orders. Every gateway serves the route."""
 
     access: CatalogClient

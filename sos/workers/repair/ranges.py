@@ -7,9 +7,10 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import Unavailable, first_error
 from sos.base.limits import RESYNC_BATCH_BLOBS, RESYNC_BATCH_BYTES
@@ -32,8 +33,7 @@ _BATCHES_MAX: Final = 2
 _Pull = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes]]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberFiles:
+class MemberFiles(Struct, frozen=True, kw_only=True):
     """The operations on one member's replicas. All of them update the catalog."""
 
     node: NodeId

@@ -7,9 +7,10 @@ replica".
 import asyncio
 from collections.abc import Sequence
 from contextlib import aclosing
-from dataclasses import replace
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import RESYNC_BATCH_BLOBS

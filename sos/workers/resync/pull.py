@@ -11,9 +11,10 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple, Protocol
+
+from msgspec import Struct, field
 
 from sos.base.errors import Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.failpoints import hit
@@ -74,17 +75,16 @@ class _Group(NamedTuple):
     blobs: list[_Referenced]
 
 
-@dataclass(slots=True)
-class _PullState:
+class _PullState(Struct):
     """The state shared by the workers of one request.
 
     ``partial_bytes`` holds the bytes received for each blob whose result is not reported yet.
     """
 
     queue: Iterator[_Group]
-    done: list[Pulled] = field(default_factory=list)
+    done: list[Pulled] = []
     partial_bytes: Counter[BlobId] = field(default_factory=Counter)
-    downloaded: set[BlobId] = field(default_factory=set)  # These had no valid file before.
+    downloaded: set[BlobId] = set()  # These had no valid file before.
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     def add(self, *outcomes: Pulled) -> None:

@@ -3,7 +3,7 @@
 import json
 from base64 import b64encode
 from contextlib import closing, contextmanager
-from dataclasses import replace
+from copy import replace
 from typing import NamedTuple
 
 import boto3

@@ -3,7 +3,7 @@
 import asyncio
 import os
 from contextlib import AsyncExitStack, suppress
-from dataclasses import replace
+from copy import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -3,7 +3,7 @@
 import json
 import subprocess
 import uuid
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from botocore.exceptions import ClientError

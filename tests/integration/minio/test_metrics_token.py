@@ -5,7 +5,7 @@ import json
 import time
 from base64 import urlsafe_b64encode
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from http.client import HTTPConnection
 
 import pytest

@@ -7,7 +7,7 @@ import shlex
 import shutil
 import subprocess
 import sys
-from dataclasses import replace
+from copy import replace
 
 from tests.support.cluster.identity import allow, policy
 from tests.support.s3.conversion import (

@@ -1,6 +1,6 @@
 """`sos minio server` accepts public ACLs and ignores them, as the real MinIO does."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,7 +1,7 @@
 """A volume of Silo, MinIO's fork, converts. Real MinIO writes it, with files in Silo's shape."""
 
 import json
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

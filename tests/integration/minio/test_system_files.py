@@ -5,7 +5,7 @@ import hmac
 import json
 import os
 import shutil
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM

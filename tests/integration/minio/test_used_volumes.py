@@ -11,7 +11,7 @@ import random
 import re
 import signal
 from collections import Counter
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

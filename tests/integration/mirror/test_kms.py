@@ -1,6 +1,6 @@
 """aws:kms through a mirror whose site has another master key, under another name."""
 
-from dataclasses import replace
+from copy import replace
 from types import SimpleNamespace
 
 import pytest

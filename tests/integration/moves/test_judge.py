@@ -1,6 +1,6 @@
 """Controls: only a report of the right bucket, aspect and direction excuses a change."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

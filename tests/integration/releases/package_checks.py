@@ -7,7 +7,7 @@ import os
 import shutil
 import sys
 import zipfile
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from urllib.request import urlopen
 

@@ -13,7 +13,7 @@ import threading
 import tracemalloc
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import replace
+from copy import replace
 from functools import partial
 from pathlib import Path
 

@@ -3,7 +3,7 @@
 import asyncio
 import errno
 import gc
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -7,7 +7,7 @@ import os
 import re
 import shlex
 import shutil
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

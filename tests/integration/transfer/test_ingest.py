@@ -4,7 +4,7 @@ import asyncio
 import base64
 import hashlib
 import zlib
-from dataclasses import replace
+from copy import replace
 from datetime import UTC, datetime
 
 import pytest

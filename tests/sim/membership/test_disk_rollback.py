@@ -5,7 +5,7 @@ In these tests the "accuser" is the peer that reports the rollback.
 
 import shutil
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from functools import partial
 from typing import Any
 

@@ -3,7 +3,7 @@
 See docs/internals/raft.md.
 """
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,6 @@
 """Storage nodes on simulated Raft engines, where virtual time shows what a request waits for."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.base.names.roles import Role
 from sos.raft.api import Applied

@@ -3,7 +3,7 @@
 ``scripts/simulate.py --replicas 3`` runs further seeds.
 """
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

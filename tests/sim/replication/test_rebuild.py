@@ -1,7 +1,7 @@
 """A rebuild works in batches, lists only durable fragments, and puts endangered blobs first."""
 
 import asyncio
-from dataclasses import replace
+from copy import replace
 from itertools import count
 
 import pytest

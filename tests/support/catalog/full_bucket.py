@@ -1,6 +1,6 @@
 """A bucket that has rows in every table, for tests of how long each row lives."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL, LEVEL_LARGE_STORES, LEVEL_TEAMS

@@ -1,6 +1,6 @@
 """Catalogs in which a test changes identities and binds bucket policies to them."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.rules.security.identity_reader import IdentityReader, identity_state

@@ -1,7 +1,7 @@
 """A catalog with its lifecycle scan on a manual clock, and a builder of lifecycle rules."""
 
 import asyncio
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 from sos.catalog.schema.buckets.lifecycle import pack_rules

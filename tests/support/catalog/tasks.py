@@ -1,6 +1,6 @@
 """Runs rollbacks and forks in the sample catalog step by step, and lists their results."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.catalog.rules.task_state import find_task
 from sos.catalog.schema.commands import PutBucketSetting

@@ -5,7 +5,8 @@ import hashlib
 import random
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field, replace
+from copy import replace
+from dataclasses import dataclass, field
 from html import escape
 from typing import Final
 from urllib.parse import quote

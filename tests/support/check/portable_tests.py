@@ -4,7 +4,7 @@ The others start clusters, inject faults or use Linux's programs, or have not be
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
+from copy import replace
 from typing import Final
 
 from tests.support.check.selection import Selection, select

@@ -10,7 +10,7 @@ import random
 import sys
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import replace
+from copy import replace
 from functools import partial
 
 from sos.tools.checkers.prove.history import UNMET, UNSEEN, part_name

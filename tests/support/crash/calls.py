@@ -7,7 +7,8 @@ fraction of a second. LMDB's calls on its own files are not covered here; see
 
 from collections.abc import Callable
 from contextlib import aclosing
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 

@@ -8,7 +8,7 @@ import random
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from copy import replace
 from itertools import groupby
 from pathlib import Path
 

@@ -12,7 +12,8 @@ more than a majority votes, and the blob is replicated only when a list requires
 """
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from functools import cache, partial
 from itertools import combinations, pairwise, product
 from typing import Final, NamedTuple

@@ -4,7 +4,7 @@ The store knows the true time of each write, so that a test can tell what ended 
 """
 
 from contextlib import closing, contextmanager
-from dataclasses import replace
+from copy import replace
 from typing import NamedTuple
 
 from sos.base.features import LEVEL

@@ -11,7 +11,8 @@ docs/internals/blob-lifecycle.md, "Dropping a replica".
 
 from collections import deque
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from functools import cache
 from types import SimpleNamespace
 from typing import Final, NamedTuple

@@ -8,7 +8,8 @@ clears its row in one step. The index counts only the commands that write droppe
 
 from collections import deque
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 from sos.base.features import LEVEL

@@ -8,7 +8,8 @@ them.
 
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from functools import cache
 from typing import Final, NamedTuple, Protocol
 

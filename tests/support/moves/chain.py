@@ -2,7 +2,7 @@
 
 import random
 import sys
-from dataclasses import replace
+from copy import replace
 from typing import NamedTuple
 
 from tests.support.moves.judge import false_alarms, revived_denies, unnamed_callers, violations

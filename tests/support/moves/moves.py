@@ -5,7 +5,8 @@ that users can see. All sites are stopped when it continues.
 """
 
 import secrets
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.buckets.bucket_aspects import ASPECTS

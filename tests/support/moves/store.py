@@ -1,6 +1,7 @@
 """Builds a store that uses every feature."""
 
-from dataclasses import dataclass, field, replace
+from copy import replace
+from dataclasses import dataclass, field
 
 from tests.support.cluster.encryption import SSE_S3
 from tests.support.cluster.identity import allow, policy

@@ -7,7 +7,7 @@ power cut affects. A probe of such a file also waits for the simulated device.
 import asyncio
 import os
 from contextlib import ExitStack, contextmanager
-from dataclasses import replace
+from copy import replace
 from functools import cache
 from pathlib import Path
 from typing import Final

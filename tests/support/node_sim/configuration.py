@@ -29,7 +29,8 @@ SOS promises to survive.
 """
 
 import random
-from dataclasses import dataclass, field, fields, replace
+from copy import replace
+from dataclasses import dataclass, field, fields
 from typing import Any, Final
 
 from sos.shared.redundancy import Scheme

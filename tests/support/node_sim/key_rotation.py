@@ -5,7 +5,7 @@ starts later lacks that key, and so do all processes after the final power cut.
 """
 
 from contextlib import suppress
-from dataclasses import replace
+from copy import replace
 from random import Random
 from typing import TYPE_CHECKING, Final
 

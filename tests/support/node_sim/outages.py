@@ -20,7 +20,7 @@ the outage, health must return, and `may-stop` must permit a stop that the data 
 import random
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from typing import Final
 
 from sos.blob.store.layout import blob_id_of_name

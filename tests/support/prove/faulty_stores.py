@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 from itertools import count
 from math import inf
 from xml.sax.saxutils import escape

@@ -3,7 +3,7 @@
 import random
 import re
 import time
-from dataclasses import replace
+from copy import replace
 from urllib.parse import unquote
 from uuid import uuid4
 

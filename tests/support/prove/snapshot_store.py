@@ -1,6 +1,6 @@
 """An in-memory S3 with SOS's snapshots, diffs, forks and rollbacks, and faulty variants."""
 
-from dataclasses import replace
+from copy import replace
 
 from tests.support.prove.memory_store import Response, refusal
 from tests.support.prove.transaction_store import TransactionStore, json_response

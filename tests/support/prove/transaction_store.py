@@ -2,7 +2,7 @@
 
 import json
 from base64 import b64decode
-from dataclasses import replace
+from copy import replace
 from urllib.parse import unquote
 
 from tests.support.prove.memory_store import MemoryStore, Response, md5, refusal

@@ -5,7 +5,8 @@
 
 import zlib
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
 from sos.base.packing import pack, unpack

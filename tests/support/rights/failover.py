@@ -2,7 +2,7 @@
 
 import json
 import re
-from dataclasses import replace
+from copy import replace
 
 from sos.shared.differences import ProtectionDifference
 from tests.support.rights.callers import ANONYMOUS, new_connections, old_sessions

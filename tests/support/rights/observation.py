@@ -1,6 +1,6 @@
 """What the callers of one site can really do, and the comparison of a report with that."""
 
-from dataclasses import replace
+from copy import replace
 
 from tests.support.rights.callers import ANONYMOUS
 from tests.support.rights.claims import Claim

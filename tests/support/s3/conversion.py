@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 from contextlib import contextmanager
-from dataclasses import replace
+from copy import replace
 
 from tests.support.cluster.nodes import REPOSITORY, free_ports
 from tests.support.cluster.objects import until

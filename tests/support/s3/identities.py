@@ -3,7 +3,7 @@
 import os
 import time
 import uuid
-from dataclasses import replace
+from copy import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.rules.security.identity_draft import IdentityDraft

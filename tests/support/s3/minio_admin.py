@@ -4,7 +4,7 @@ import http.client
 import json
 import uuid
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from botocore.auth import S3SigV4Auth

@@ -1,7 +1,7 @@
 """Sends a mirror's requests to a source bucket."""
 
 import json
-from dataclasses import replace
+from copy import replace
 from urllib.parse import quote
 
 from sos.service.ingest.messages import decode

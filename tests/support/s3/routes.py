@@ -6,7 +6,8 @@ import hmac
 import json
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 from urllib.parse import parse_qsl
 
 from sos.catalog.schema.model import account_number

@@ -7,7 +7,7 @@ and nothing from SOS's reader.
 import base64
 import random
 import shutil
-from dataclasses import replace
+from copy import replace
 from enum import Enum, auto
 from functools import partial
 

@@ -2,7 +2,8 @@
 
 import cProfile
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from copy import replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from sos.base.crypto.key_wrapping import WrappedKey

@@ -3,7 +3,8 @@
 The model recomputes every count, so it exposes a counter that drifts in the real catalog.
 """
 
-from dataclasses import dataclass, field, replace
+from copy import replace
+from dataclasses import dataclass, field
 
 from sos.catalog.schema.commands import (
     Command,

@@ -1,7 +1,7 @@
 """A sample of every catalog command and record, for tests that must cover all of them."""
 
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress

@@ -1,6 +1,6 @@
 """Sample commands that write encrypted objects and parts."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.catalog.schema.commands import CreateUpload, Idempotent, UploadPart
 from sos.catalog.schema.model import (

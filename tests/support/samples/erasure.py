@@ -1,6 +1,6 @@
 """Sample commands of erasure coding, and queries of a catalog's holder sets and dropped blobs."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.catalog.schema.codec import encode_members
 from sos.catalog.schema.commands import (

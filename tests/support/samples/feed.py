@@ -1,6 +1,6 @@
 """Reads and controls the change feed of the sample catalog's bucket."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.catalog.schema.commands import PutBucketSetting
 from sos.catalog.schema.feed.changes import SetFeed

@@ -1,6 +1,6 @@
 """Commands and rows of bucket snapshots and history windows."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.catalog.schema.commands import Idempotent, RaiseLevel
 from sos.catalog.schema.mirroring.mirror_leases import (

@@ -1,6 +1,6 @@
 """Sample records of the identity tables."""
 
-from dataclasses import replace
+from copy import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema.commands import (

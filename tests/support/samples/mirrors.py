@@ -1,7 +1,7 @@
 """Commands and rows of a mirror's target, and a driver for its catalog."""
 
 import json
-from dataclasses import replace
+from copy import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.rules.history.reads import histories

@@ -3,7 +3,7 @@
 Neighbouring fields have different values, so that the golden bytes also pin their order.
 """
 
-from dataclasses import replace
+from copy import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema import backups, tables

@@ -1,7 +1,7 @@
 """A real catalog for a gateway's workers, to which the test applies commands itself."""
 
 from contextlib import closing, contextmanager
-from dataclasses import replace
+from copy import replace
 from types import SimpleNamespace
 
 from sos.base.errors import Unavailable

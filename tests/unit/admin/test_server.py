@@ -6,7 +6,7 @@ import socket
 import subprocess
 import sys
 from contextlib import closing, suppress
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

@@ -8,7 +8,7 @@ import json
 import struct
 import zlib
 from collections.abc import Callable
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

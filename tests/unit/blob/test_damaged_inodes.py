@@ -4,7 +4,7 @@ import asyncio
 import errno
 import os
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

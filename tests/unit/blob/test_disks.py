@@ -4,7 +4,7 @@ import asyncio
 import errno
 import threading
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

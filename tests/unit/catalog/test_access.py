@@ -1,6 +1,6 @@
 """Accounts, and the authorization checks that apply itself makes."""
 
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,7 @@
 """Rollbacks, forks and schedules, observed after each of their steps."""
 
 import itertools
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

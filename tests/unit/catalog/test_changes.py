@@ -1,7 +1,7 @@
 """The events and cursors of the change feed. The fixture audits the catalog after each test."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

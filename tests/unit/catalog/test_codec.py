@@ -1,7 +1,7 @@
 """The catalog's encodings match the golden bytes, round-trip, and decode totally."""
 
 import json
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from typing import Any
 

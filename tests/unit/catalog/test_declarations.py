@@ -3,9 +3,9 @@
 from contextlib import closing
 
 import pytest
+from msgspec import Struct
 
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.values import value
 from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import DeleteRow, PutRow
 from sos.catalog.schema import keys, lives, tables
@@ -18,8 +18,7 @@ from sos.catalog.store.writing.writer import RowWriter
 from tests.support.samples.catalog import formation
 
 
-@value()
-class Quota:
+class Quota(Struct, frozen=True, kw_only=True):
     bucket: BucketName
     size_max_bytes: int | None
     object_count_max: int = 0

@@ -1,7 +1,7 @@
 """The positions of webhook delivery in the catalog, and the status that is derived from them."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

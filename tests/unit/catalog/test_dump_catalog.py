@@ -2,7 +2,7 @@
 
 import json
 import runpy
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,7 +1,7 @@
 """The catalog's records, commands and rules for encrypted objects."""
 
 import json
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

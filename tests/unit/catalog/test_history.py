@@ -1,7 +1,7 @@
 """Snapshots, the history window and trimming. The fixture audits the catalog after each test."""
 
 import random
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

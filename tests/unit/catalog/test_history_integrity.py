@@ -1,7 +1,7 @@
 """The audit, key rotation and salvage on a catalog with before-images."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,7 +1,7 @@
 """Identities in the catalog: atomic changes, the index, fencing, and secrets under a master key."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

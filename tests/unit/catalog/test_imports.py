@@ -1,6 +1,6 @@
 """The rules of imported versions. The fixture audits the catalog after each test."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

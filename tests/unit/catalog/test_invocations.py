@@ -1,6 +1,6 @@
 """A retried call takes effect once and receives its first result."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -25,7 +25,7 @@ LAST_FIELDS = {
     "results.py": ("    existed: bool",),
 }
 PRELUDE = f"""
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 import pytest
 from sos.base.errors import FatalStop

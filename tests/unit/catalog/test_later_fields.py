@@ -1,15 +1,15 @@
 """A field, enum member or class with ``Since`` gives its level to every value that uses it."""
 
-from dataclasses import replace
+from copy import replace
 from typing import Annotated, NamedTuple
 
 import pytest
+from msgspec import Struct
 
 from sos.base import features
 from sos.base.errors import Corruption, NewerFormat
 from sos.base.features import LEVEL, LEVEL_UNKNOWN
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.values import value
 from sos.catalog.schema import keys, lives, tables
 from sos.catalog.schema.codec import command_level, decode_command, encode_command
 from sos.catalog.schema.command_registry import CommandRegistry, Tagged
@@ -42,8 +42,7 @@ with pytest.MonkeyPatch.context() as _patch:
         text: str = ""
         font: Annotated[str, Since(NEXT)] = ""
 
-    @value()
-    class Paint:
+    class Paint(Struct, frozen=True, kw_only=True):
         bucket: BucketName
         # The position of a later field in a dataclass does not matter.
         title: Annotated[Label | None, Since(LEVEL)] = None
@@ -53,12 +52,10 @@ with pytest.MonkeyPatch.context() as _patch:
         copy_to: Annotated[BucketName, Since(LEVEL)] = "none"
 
     @Since(NEXT)
-    @value()
-    class Polish:
+    class Polish(Struct, frozen=True, kw_only=True):
         bucket: BucketName
 
-    @value()
-    class Once:
+    class Once(Struct, frozen=True, kw_only=True):
         write: Paint | Polish
 
 
@@ -256,16 +253,13 @@ def test_document_states_its_level(next_release):
 
 # --- declarations ---------------------------------------------------------------------------------
 def test_faulty_declarations_fail_at_import():
-    @value()
-    class NoDefault:
+    class NoDefault(Struct, frozen=True, kw_only=True):
         size: Annotated[int, Since(LEVEL)]
 
-    @value()
-    class ReleasedLevel:
+    class ReleasedLevel(Struct, frozen=True, kw_only=True):
         size: Annotated[int, Since(FROZEN_LEVEL)] = 0
 
-    @value()
-    class OnlyAPart:
+    class OnlyAPart(Struct, frozen=True, kw_only=True):
         size: Annotated[int, Since(LEVEL)] | None = None
 
     class NotLast(NamedTuple):

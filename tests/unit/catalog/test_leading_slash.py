@@ -1,7 +1,7 @@
 """A bucket never has both the setting and a key or a Deny with a leading slash, in any order."""
 
 import json
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -3,7 +3,7 @@
 import asyncio
 import random
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from datetime import UTC, datetime
 from pathlib import Path
 

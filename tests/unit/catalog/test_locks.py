@@ -1,7 +1,7 @@
 """Object lock in the state machine: retention, legal holds and bypasses."""
 
 from collections.abc import Iterator
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

@@ -1,6 +1,6 @@
 """Slices and short pages among delete markers do not change the overall result of a listing."""
 
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

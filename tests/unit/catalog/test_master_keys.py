@@ -1,7 +1,7 @@
 """Adopting a master key and rewrapping, in the catalog."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

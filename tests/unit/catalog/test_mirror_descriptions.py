@@ -1,6 +1,6 @@
 """No description that a target accepts from its source can hold up a promotion."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,6 @@
 """What a mirror stores about its source's rights, and when they count as outdated."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,7 +1,7 @@
 """The catalog of a mirror's target: what it refuses, adopts and hands over at a promotion."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -16,7 +16,7 @@ NEW_LINES = {
     "    is_exempt: bool": f"heat: Annotated[int, Since({NEXT})] = 0",
 }
 CHECKS = f"""
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.bulk_commands import is_bulk_entry

@@ -1,6 +1,6 @@
 """The rules of bucket quotas."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -7,11 +7,11 @@ from enum import Enum
 from typing import Annotated, get_args, get_origin
 
 import pytest
+from msgspec import Struct
 
 from sos import shared
 from sos.base.features import LEVEL
 from sos.base.reporting.level_notice import RELEASE_LEVELS
-from sos.base.values import value
 from sos.catalog import schema
 from sos.catalog.schema.commands import Command, Idempotent
 from sos.catalog.schema.fields import Codec
@@ -93,8 +93,7 @@ def test_only_released_fields_use_the_released_form_of_a_body():
 
 
 def test_description_shows_only_what_lacks_a_later_level():
-    @value()
-    class Sample:
+    class Sample(Struct, frozen=True, kw_only=True):
         old: int
         declared: Annotated[int, Since(LEVEL)] = 0
         forgotten: int = 0

@@ -3,7 +3,7 @@
 import os
 import subprocess
 import sys
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest
@@ -508,7 +508,7 @@ def test_equal_state_and_command_give_equal_writes(catalog: Catalog) -> None:
 
 _IN_ANOTHER_ORDER = """
 import tempfile
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore

@@ -1,6 +1,6 @@
 """The rule for transactions, and the reference counts that let versions share parts."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

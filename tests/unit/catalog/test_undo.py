@@ -1,6 +1,6 @@
 """The operation ``undo`` in the cases that a client cannot arrange: log entries and references."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

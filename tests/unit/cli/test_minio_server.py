@@ -4,7 +4,7 @@ import base64
 import re
 import subprocess
 import sys
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

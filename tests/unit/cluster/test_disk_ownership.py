@@ -1,7 +1,7 @@
 """Which data directory may use a blob disk."""
 
 import shutil
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

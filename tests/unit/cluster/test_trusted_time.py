@@ -1,6 +1,6 @@
 """P44: one start with a wrong clock ends nothing early, and needs no operator afterwards."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -3,7 +3,7 @@
 import asyncio
 import mmap
 import time
-from dataclasses import replace
+from copy import replace
 from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest

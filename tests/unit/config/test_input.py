@@ -3,7 +3,7 @@
 import os
 import shlex
 import textwrap
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import click

@@ -1,6 +1,6 @@
 """Which drives start as they are, which rejoin with their blobs, and which are recovered."""
 
-from dataclasses import replace
+from copy import replace
 from unittest.mock import Mock
 
 import pytest

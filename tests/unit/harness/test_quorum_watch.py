@@ -1,6 +1,6 @@
 """The chaos suite attributes a lost replica to a drop, a removal or a wipe."""
 
-from dataclasses import replace
+from copy import replace
 
 from tests.support.chaos.quorum_watch import Sample, reductions
 

@@ -1,7 +1,7 @@
 """Tests the listing checker on five keys, read in pages of two during concurrent writes."""
 
 from collections.abc import Sequence
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

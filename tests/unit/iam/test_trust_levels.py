@@ -1,6 +1,6 @@
 """What older nodes would misread needs level 16, and what they have stored keeps working."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -2,7 +2,7 @@
 
 import mmap
 import time
-from dataclasses import replace
+from copy import replace
 from unittest.mock import Mock
 
 import pytest

@@ -2,7 +2,7 @@
 
 import hashlib
 import os
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305

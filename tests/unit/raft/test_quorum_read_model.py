@@ -6,7 +6,7 @@ To search every instance, also with one more entry and term, give the time for e
 """
 
 import sys
-from dataclasses import replace
+from copy import replace
 from itertools import product
 from typing import Final
 

@@ -1,6 +1,6 @@
 """The filters of arn:minio: rules, and the stored forms that they add."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

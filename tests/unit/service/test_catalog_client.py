@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable
-from dataclasses import replace
+from copy import replace
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace, TracebackType

@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 from contextlib import asynccontextmanager
-from dataclasses import replace
+from copy import replace
 from types import SimpleNamespace
 
 import pytest

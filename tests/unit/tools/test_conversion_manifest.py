@@ -1,7 +1,7 @@
 """Which versions of MinIO a cleanup may delete."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from types import SimpleNamespace
 
 from sos.tools.movers.conversion.manifest import Checklist, Manifest

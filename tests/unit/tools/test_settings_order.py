@@ -1,6 +1,6 @@
 """The order in which an import and a bucket restore write the settings of a bucket."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

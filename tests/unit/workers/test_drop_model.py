@@ -4,7 +4,7 @@ To search the instances that take too long for CI: python -m tests.unit.workers.
 """
 
 import sys
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,6 @@
 """Model checking of the rules of erasure coding. The model is ``tests/support/models/erasure``."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

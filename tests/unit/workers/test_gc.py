@@ -5,7 +5,8 @@ import errno
 import sys
 from collections.abc import Collection
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from copy import replace
+from dataclasses import dataclass, field
 from typing import cast
 from unittest.mock import Mock
 

@@ -26,8 +26,9 @@ An Abort succeeds and deletes nothing.
 
 import hashlib
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.checksum import (
     combine_crc32,
@@ -336,8 +337,7 @@ def _with_listed(
     return parts | {part.number: part for part in others if part is not None}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Assembled:
+class Assembled(Struct, frozen=True, kw_only=True):
     """The object that the listed parts form. ``md5`` is the MD5 of the parts' MD5s."""
 
     manifest: Manifest

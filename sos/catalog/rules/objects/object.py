@@ -5,8 +5,9 @@ is checked last.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.limits import OBJECT_BYTES_MAX
 from sos.base.names.snapshot_names import split_window_alias

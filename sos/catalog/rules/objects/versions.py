@@ -12,8 +12,9 @@ which of them is the null version.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.bucket import recounted
 from sos.catalog.rules.buckets.quota import quota_refusal

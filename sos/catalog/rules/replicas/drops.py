@@ -9,9 +9,10 @@ could list a file that is about to be unlinked.
 """
 
 from collections.abc import Iterable
-from dataclasses import replace
 
-from sos.base.values import value
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.replicas.placement import placement_policy
@@ -30,8 +31,7 @@ from sos.catalog.schema.results import Done
 from sos.catalog.schema.tables import PLACEMENT
 
 
-@value(kw_only=False)
-class Fences:
+class Fences(Struct, frozen=True):
     """The blobs that a node must not report as gained, as of log ``index``."""
 
     index: int = 0

@@ -4,7 +4,8 @@
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from sos.base.free_space import EncodingRoom
 from sos.base.limits import OBJECT_BYTES_MAX

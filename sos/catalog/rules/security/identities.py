@@ -6,8 +6,9 @@ permissions fail.
 """
 
 import hashlib
-from dataclasses import replace
 from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.features import LEVEL_TEAMS, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.registry import rule_for

@@ -5,10 +5,10 @@ import, fork and mirror follow a declaration, and the comparison reports what th
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final, NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from sos.catalog.schema.later_fields import document_level
@@ -53,8 +53,7 @@ def omitted(reason: str) -> Treatment:
 CARRIED: Final = carried("")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Aspect:
+class Aspect(Struct, frozen=True, kw_only=True):
     """One aspect of a bucket. ``mirror`` describes the bucket after its promotion."""
 
     name: str

@@ -1,10 +1,9 @@
 """The position of a bucket's lifecycle scan, from which the next leader continues. Pure."""
 
-from sos.base.values import value
+from msgspec import Struct
 
 
-@value()
-class LifecycleProgress:
+class LifecycleProgress(Struct, frozen=True, kw_only=True):
     """The position of a scan. It decides when a key is examined, but never what expires."""
 
     # A digest of the bucket's id and rules. The scan starts again if either changes.

@@ -1,11 +1,12 @@
 """The description of a bucket's protection, which every command that moves a bucket uses. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.values import value
 from sos.catalog.schema.fields import items
 from sos.catalog.schema.later_fields import forbid_later_fields
 from sos.catalog.schema.layout import Layout
@@ -15,8 +16,7 @@ from sos.catalog.schema.security.encryption_default import BucketEncryption
 _SSE_S3: Final = BucketEncryption(has_bucket_key=False, blocks_customer_keys=False).pack()
 
 
-@value()
-class BucketProtection:
+class BucketProtection(Struct, frozen=True, kw_only=True):
     """What protects a bucket, in the ids of its cluster. It has no counters and no times."""
 
     bucket: str

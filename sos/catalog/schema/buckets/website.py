@@ -3,8 +3,9 @@
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.packing import PackingError, pack, unpack
-from sos.base.values import value
 from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.later_fields import document_codec
 from sos.catalog.schema.model import AccessKeyId
@@ -52,8 +53,7 @@ class Website(NamedTuple):
         return self.redirect_all is not None or has_general_rule
 
 
-@value()
-class SetWebsite:
+class SetWebsite(Struct, frozen=True, kw_only=True):
     """Replace or remove a bucket's website. A new pin gets its number in apply."""
 
     access_key: AccessKeyId
@@ -65,8 +65,7 @@ class SetWebsite:
     access_epoch: int = 0
 
 
-@value()
-class DeployWebsite:
+class DeployWebsite(Struct, frozen=True, kw_only=True):
     """Pin a running website to an earlier release, or to a snapshot of the present."""
 
     access_key: AccessKeyId

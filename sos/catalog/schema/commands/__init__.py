@@ -18,7 +18,8 @@ These fields mean the same in every command:
 - ``version`` selects an object version. None selects the current one.
 """
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.buckets.website import DeployWebsite, SetWebsite
 from sos.catalog.schema.commands.access_keys import (
     CreateAccessKey,
@@ -238,8 +239,7 @@ Command = (
 )
 
 
-@value()
-class Operation:
+class Operation(Struct, frozen=True, kw_only=True):
     """An encoded command in a log entry, with the fields that deduplicate a resend."""
 
     request_id: RequestId
@@ -247,8 +247,7 @@ class Operation:
     command: bytes
 
 
-@value()
-class Position:
+class Position(Struct, frozen=True, kw_only=True):
     """The place of a command in the log: the entry's index and the ordinal within the entry."""
 
     index: int

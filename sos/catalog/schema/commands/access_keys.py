@@ -2,8 +2,9 @@
 
 from typing import Annotated
 
+from msgspec import Struct
+
 from sos.base.crypto.key_wrapping import WrappedKey
-from sos.base.values import value
 from sos.catalog.schema.fields import BucketName, Codec, access_key_id, account_id, refuse, text
 from sos.catalog.schema.model import AccessKeyId, AccountId
 from sos.catalog.schema.security.signers import parse_identity_id
@@ -25,8 +26,7 @@ _OptionalAccount = Annotated[
 ]
 
 
-@value()
-class CreateAccessKey:
+class CreateAccessKey(Struct, frozen=True, kw_only=True):
     """Create an access key. ``AccessKeyRecord`` describes the restrictions."""
 
     access_key: _KeyId
@@ -43,8 +43,7 @@ class CreateAccessKey:
     creator: str = ""
 
 
-@value()
-class SetKeyLimits:
+class SetKeyLimits(Struct, frozen=True, kw_only=True):
     """Replace the name and the limits of a key, unless they have changed since ``revision``."""
 
     access_key: _ExistingKeyId
@@ -56,15 +55,13 @@ class SetKeyLimits:
     prefixes: tuple[str, ...]
 
 
-@value()
-class RevokeAccessKey:
+class RevokeAccessKey(Struct, frozen=True, kw_only=True):
     """Disable an access key permanently."""
 
     access_key: _ExistingKeyId
 
 
-@value()
-class RotateRootKey:
+class RotateRootKey(Struct, frozen=True, kw_only=True):
     """Make a new pair the root key and revoke ``replaces``, which must be the current root key."""
 
     access_key: _KeyId
@@ -77,8 +74,7 @@ class RotateRootKey:
     reuses_id: bool = False
 
 
-@value()
-class CreateAccount:
+class CreateAccount(Struct, frozen=True, kw_only=True):
     """Create an account, which can own buckets and access keys."""
 
     account: AccountId

@@ -2,16 +2,16 @@
 
 from typing import Annotated
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
-from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.model import AccessKeyId, BucketSetting, Quota, Versioning
 from sos.shared.since import Since
 
 
-@value()
-class CreateBucket:
+class CreateBucket(Struct, frozen=True, kw_only=True):
     """Create a bucket, owned by the key's account, with these initial configuration documents."""
 
     access_key: AccessKeyId
@@ -23,8 +23,7 @@ class CreateBucket:
         return documents_level(self.settings)
 
 
-@value()
-class DeleteBucket:
+class DeleteBucket(Struct, frozen=True, kw_only=True):
     """Delete an empty bucket and abort its uploads.
 
     With ``abandons_uploads``, later log entries delete the uploads' rows a few at a time, so that
@@ -39,8 +38,7 @@ class DeleteBucket:
     keeps_events: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
 
 
-@value()
-class SetVersioning:
+class SetVersioning(Struct, frozen=True, kw_only=True):
     """Enable or suspend versioning. A bucket cannot return to the unversioned state."""
 
     access_key: AccessKeyId
@@ -49,8 +47,7 @@ class SetVersioning:
     access_epoch: int = 0
 
 
-@value()
-class PutBucketSetting:
+class PutBucketSetting(Struct, frozen=True, kw_only=True):
     """Set a configuration document of a bucket, or remove it if ``document`` is None."""
 
     access_key: AccessKeyId
@@ -67,8 +64,7 @@ class PutBucketSetting:
         return documents_level([(self.setting, self.document)])
 
 
-@value()
-class SetBucketQuota:
+class SetBucketQuota(Struct, frozen=True, kw_only=True):
     """Replace the limits of a bucket, except those that it keeps. None removes a limit."""
 
     bucket: BucketName
@@ -77,8 +73,7 @@ class SetBucketQuota:
     keeps_object_count: bool = False
 
 
-@value()
-class SetDefaultEncryption:
+class SetDefaultEncryption(Struct, frozen=True, kw_only=True):
     """Turn the cluster-wide default of SSE-S3 on or off."""
 
     is_enabled: bool

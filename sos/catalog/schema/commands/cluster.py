@@ -1,14 +1,14 @@
 """The commands that report replicas, and that change settings of the whole cluster. Pure."""
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_PAGED_INLINE
-from sos.base.values import value
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.security.master_keys import RewrappedRow
 from sos.catalog.schema.security.node_tls import NodeTlsRecord
 
 
-@value()
-class ReportHolders:
+class ReportHolders(Struct, frozen=True, kw_only=True):
     """Report the replicas that ``node`` gained and lost.
 
     Apply ignores a report unless ``sequence`` exceeds the last one from this incarnation.
@@ -26,8 +26,7 @@ class ReportHolders:
     checked_index: int = 0
 
 
-@value()
-class RaiseGcWatermark:
+class RaiseGcWatermark(Struct, frozen=True, kw_only=True):
     """Raise the GC watermark.
 
     An uncommitted blob whose id starts below ``watermark_index`` may be deleted, and no later
@@ -37,8 +36,7 @@ class RaiseGcWatermark:
     watermark_index: int
 
 
-@value()
-class RaiseLevel:
+class RaiseLevel(Struct, frozen=True, kw_only=True):
     """Activate a feature level that all members support. This rules out a downgrade below it.
 
     Levels 1, 2, 3 and 6 cannot be encoded. The first command that needs one of them activates it.
@@ -50,28 +48,24 @@ class RaiseLevel:
         return self.level
 
 
-@value()
-class RequireTls:
+class RequireTls(Struct, frozen=True, kw_only=True):
     """Make every node refuse plain connections. This cannot be undone."""
 
 
-@value()
-class AdvanceKeyRotation:
+class AdvanceKeyRotation(Struct, frozen=True, kw_only=True):
     """Begin a rotation of the cluster key, or enter its next phase. The key is not in the log."""
 
     to: NodeTlsRecord
 
 
-@value()
-class AdoptMasterKey:
+class AdoptMasterKey(Struct, frozen=True, kw_only=True):
     """Make ``key_id`` the current master key, if ``replaces`` is. "" stands for no key."""
 
     key_id: str
     replaces: str
 
 
-@value()
-class RewrapKeys:
+class RewrapKeys(Struct, frozen=True, kw_only=True):
     """One batch of a rewrapping pass, computed from the ``MasterKeyState`` with this ``step``.
 
     The pass continues at ``position``, or ends if that is None.

@@ -5,7 +5,8 @@ Pure. Only the root-only bulk routes propose these commands, so they have no acc
 
 from typing import Annotated
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.commands.uploads import ListedPart
 from sos.catalog.schema.fields import (
     NO_HEADERS,
@@ -34,8 +35,7 @@ OriginDigest = Annotated[bytes, fixed_bytes(ORIGIN_BYTES)]
 _Encryption = Annotated[Encryption, Codec(encryption_from, encryption_fields)]
 
 
-@value()
-class WholeContent:
+class WholeContent(Struct, frozen=True, kw_only=True):
     """The bytes of an imported version as one body, with their verified digests."""
 
     body: Body | None
@@ -43,8 +43,7 @@ class WholeContent:
     checksum: Checksum
 
 
-@value()
-class PartsContent:
+class PartsContent(Struct, frozen=True, kw_only=True):
     """The bytes of an imported version as all parts of an upload.
 
     Apply verifies ``checksum`` if the upload has an algorithm. Otherwise the proposer has verified
@@ -56,8 +55,7 @@ class PartsContent:
     checksum: Checksum | None
 
 
-@value()
-class ImportVersion:
+class ImportVersion(Struct, frozen=True, kw_only=True):
     """Make a version current with the time and the ETag that it has at its source.
 
     ``follows`` is the origin of the current version, or None if the key must have none. A version
@@ -82,8 +80,7 @@ class ImportVersion:
     encryption: _Encryption | None = None  # That of ``whole``. Parts have that of their upload.
 
 
-@value()
-class ReviseImported:
+class ReviseImported(Struct, frozen=True, kw_only=True):
     """Replace the tags or the lock of an imported version. None keeps the present value."""
 
     bucket: BucketName
@@ -95,8 +92,7 @@ class ReviseImported:
     lock: ObjectLock | None = None
 
 
-@value()
-class DeleteImported:
+class DeleteImported(Struct, frozen=True, kw_only=True):
     """Permanently delete an imported version."""
 
     bucket: BucketName
@@ -106,8 +102,7 @@ class DeleteImported:
     now_ms: int
 
 
-@value()
-class RecordConversion:
+class RecordConversion(Struct, frozen=True, kw_only=True):
     """Record that a bucket of this name was converted from a volume of MinIO."""
 
     bucket: BucketName

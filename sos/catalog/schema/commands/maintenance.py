@@ -5,30 +5,28 @@ Pure.
 
 from typing import Annotated
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.fields import BucketName, Codec, bucket_name
 
 
-@value()
-class BeginHold:
+class BeginHold(Struct, frozen=True, kw_only=True):
     """Hold garbage collection from this log index on."""
 
     hold: HoldId
     lease_s: int
 
 
-@value()
-class RenewHold:
+class RenewHold(Struct, frozen=True, kw_only=True):
     """Start the lease of a hold again, and narrow the hold to the snapshot at this index."""
 
     hold: HoldId
     snapshot_index: int | None = None
 
 
-@value()
-class EndHold:
+class EndHold(Struct, frozen=True, kw_only=True):
     """End a hold, and record ``backup`` as the last one.
 
     The leader expires a hold with ``if_renewals``, so that a renewal which commits first wins.
@@ -44,24 +42,21 @@ _BucketOrCluster = Annotated[
 ]
 
 
-@value()
-class PauseLifecycle:
+class PauseLifecycle(Struct, frozen=True, kw_only=True):
     """Pause the lifecycle rules of a bucket, or of the whole cluster if ``bucket`` is None."""
 
     bucket: _BucketOrCluster
     pause: LifecyclePause
 
 
-@value()
-class ResumeLifecycle:
+class ResumeLifecycle(Struct, frozen=True, kw_only=True):
     """End a pause. With ``if_reason``, a pause that has another reason stays."""
 
     bucket: _BucketOrCluster
     if_reason: PauseReason | None = None
 
 
-@value()
-class SetLifecycleProgress:
+class SetLifecycleProgress(Struct, frozen=True, kw_only=True):
     """Store the position of a bucket's lifecycle scan, or with None discard it."""
 
     bucket: BucketName

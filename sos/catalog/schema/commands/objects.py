@@ -2,8 +2,9 @@
 
 from typing import Annotated, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
-from sos.base.values import value
 from sos.catalog.schema.fields import BucketName, Codec, Md5, ObjectKey, Tags, text
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -25,8 +26,7 @@ from sos.catalog.schema.model import (
 from sos.shared.since import Since
 
 
-@value()
-class PutObject:
+class PutObject(Struct, frozen=True, kw_only=True):
     """Store ``body`` under ``key``. A body of None is an empty object."""
 
     access_key: AccessKeyId
@@ -48,8 +48,7 @@ class PutObject:
     is_form: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False  # This only names the event.
 
 
-@value()
-class NewBytes:
+class NewBytes(Struct, frozen=True, kw_only=True):
     """A rewritten body of a whole object, and its MD5, whose hex form is the ETag."""
 
     body: Body | None
@@ -63,8 +62,7 @@ class SeenSource(NamedTuple):
     acl: str
 
 
-@value()
-class CopyObject:
+class CopyObject(Struct, frozen=True, kw_only=True):
     """Make ``key`` share the source's blob. Apply looks up the source, so no blob id is included.
 
     - ``headers``, ``checksum`` and ``tags`` keep the source's value if they are None.
@@ -105,8 +103,7 @@ class CopyObject:
     redirect_location: str | None = None  # That of the source, or in ``headers``, is ignored.
 
 
-@value()
-class DeleteObject:
+class DeleteObject(Struct, frozen=True, kw_only=True):
     """Delete a key, or permanently delete one ``version`` of it."""
 
     access_key: AccessKeyId
@@ -120,8 +117,7 @@ class DeleteObject:
     own_objects_only: bool = False
 
 
-@value()
-class DeleteEntry:
+class DeleteEntry(Struct, frozen=True, kw_only=True):
     """One key of a DeleteObjects.
 
     A version id that SOS issued, including "null", is given as ``version``. Otherwise
@@ -139,8 +135,7 @@ class DeleteEntry:
     size_bytes: Annotated[int | None, Since(LEVEL_TRUSTED_TIME)] = None
 
 
-@value()
-class DeleteObjects:
+class DeleteObjects(Struct, frozen=True, kw_only=True):
     """Delete many keys or versions at one log position."""
 
     access_key: AccessKeyId
@@ -152,8 +147,7 @@ class DeleteObjects:
     if_deleted: bool = False  # An entry fails if its key has a current object.
 
 
-@value()
-class PutObjectTags:
+class PutObjectTags(Struct, frozen=True, kw_only=True):
     """Replace the tags of a version without creating a new version."""
 
     access_key: AccessKeyId
@@ -165,8 +159,7 @@ class PutObjectTags:
     modified_ms: int = 0  # The time of the event, if the bucket records its changes.
 
 
-@value()
-class PutObjectAcl:
+class PutObjectAcl(Struct, frozen=True, kw_only=True):
     """Replace the canned ACL of a version. The ``seen_*`` values authorized the request."""
 
     access_key: AccessKeyId
@@ -181,8 +174,7 @@ class PutObjectAcl:
     is_correction: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
 
 
-@value()
-class PutObjectLock:
+class PutObjectLock(Struct, frozen=True, kw_only=True):
     """Set the legal hold of a version or, if ``legal_hold`` is None, its retention."""
 
     access_key: AccessKeyId
@@ -212,8 +204,7 @@ class DueUpload(NamedTuple):
     rule: int
 
 
-@value()
-class Expire:
+class Expire(Struct, frozen=True, kw_only=True):
     """The candidates that a lifecycle scan found due at ``now_ms``. Apply checks each one again."""
 
     bucket: BucketName

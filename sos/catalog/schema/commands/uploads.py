@@ -2,7 +2,8 @@
 
 from typing import Annotated, Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.fields import (
     BucketName,
     Md5,
@@ -27,8 +28,7 @@ from sos.catalog.schema.model import (
 )
 
 
-@value()
-class CreateUpload:
+class CreateUpload(Struct, frozen=True, kw_only=True):
     """Begin a multipart upload. Its id consists of the log position and ``random``."""
 
     access_key: AccessKeyId
@@ -46,8 +46,7 @@ class CreateUpload:
     encryption: Encryption | None = None
 
 
-@value()
-class UploadPart:
+class UploadPart(Struct, frozen=True, kw_only=True):
     """Store part ``number`` of an upload, replacing any earlier part with that number."""
 
     access_key: AccessKeyId
@@ -64,8 +63,7 @@ class UploadPart:
     salt: bytes = b""  # Empty unless the upload is encrypted.
 
 
-@value()
-class ListedPart:
+class ListedPart(Struct, frozen=True, kw_only=True):
     """One part in a CompleteMultipartUpload request. ``etag`` has no quotes."""
 
     number: int
@@ -82,8 +80,7 @@ def listed_fields(parts: tuple[ListedPart, ...]) -> object:
     return _LISTED_PARTS.encode(parts)
 
 
-@value()
-class CompleteUpload:
+class CompleteUpload(Struct, frozen=True, kw_only=True):
     """Create an object from the listed parts. A field is None if the client did not send it."""
 
     access_key: AccessKeyId
@@ -100,8 +97,7 @@ class CompleteUpload:
     own_objects_only: bool = False
 
 
-@value()
-class AbortUpload:
+class AbortUpload(Struct, frozen=True, kw_only=True):
     """End a multipart upload and release its parts."""
 
     access_key: AccessKeyId

@@ -5,7 +5,8 @@ Pure.
 
 from typing import Annotated, Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.commands.buckets import (
     CreateBucket,
     DeleteBucket,
@@ -74,8 +75,7 @@ SnapshotWrite = CreateSnapshot | DeleteSnapshot | StartRollback | StartFork
 RetriedWrite = ConditionalWrite | SnapshotWrite
 
 
-@value()
-class Idempotent:
+class Idempotent(Struct, frozen=True, kw_only=True):
     """A write that takes effect at most once among all commands with the same ``fingerprint``."""
 
     fingerprint: Annotated[bytes, fixed_bytes(FINGERPRINT_BYTES)]

@@ -6,8 +6,9 @@ See docs/internals/catalog.md.
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.packing import pack, unpack
-from sos.base.values import value
 from sos.catalog.schema.fields import BucketName, Codec, number, refuse
 from sos.catalog.schema.model import BucketRecord, BucketSetting, StoredHeaders, VersionNumber
 from sos.shared.events import KEEP_MAX_S
@@ -76,8 +77,7 @@ class CurrentVersion(NamedTuple):
     size_bytes: int
 
 
-@value()
-class Event:
+class Event(Struct, frozen=True, kw_only=True):
     """One change to one version of a key.
 
     An event adds a version, unless it is permanent or changes tags. A new version replaces an
@@ -136,8 +136,7 @@ class FeedSetting(NamedTuple):
         return cls()
 
 
-@value()
-class FeedRange:
+class FeedRange(Struct, frozen=True, kw_only=True):
     """Where the gapless events of a bucket begin.
 
     The row exists while the bucket records, and afterwards until its last event is deleted.
@@ -153,31 +152,27 @@ def _keep_s(item: object) -> int:
     return keep_s
 
 
-@value()
-class SetFeed:
+class SetFeed(Struct, frozen=True, kw_only=True):
     """Enable the feed or change its retention. A ``keep_s`` of 0 disables the feed."""
 
     bucket: BucketName
     keep_s: Annotated[int, Codec(_keep_s)]
 
 
-@value()
-class RenewFeedLease:
+class RenewFeedLease(Struct, frozen=True, kw_only=True):
     """Record the bucket's changes for ``LEASE_S`` from now on. All listeners share one lease."""
 
     bucket: BucketName
 
 
-@value()
-class EndFeedLease:
+class EndFeedLease(Struct, frozen=True, kw_only=True):
     """End the listeners' lease, if its last renewal is still ``lease``."""
 
     bucket: BucketName
     lease: int
 
 
-@value()
-class TrimFeed:
+class TrimFeed(Struct, frozen=True, kw_only=True):
     """Expire the events up to ``through``, and delete up to ``TRIM_ROWS_MAX`` expired rows.
 
     The command names the bucket by its id, because the events outlive a deleted bucket.

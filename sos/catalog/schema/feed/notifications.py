@@ -3,15 +3,16 @@
 Source of the names: S3 User Guide, "Event notification types and destinations".
 """
 
-from dataclasses import replace
 from enum import StrEnum
 from functools import lru_cache
 from typing import Annotated, Final
 from urllib.parse import unquote_plus
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.packing import pack, unpack
-from sos.base.values import value
 from sos.catalog.schema.feed.changes import Cause, Event
 from sos.catalog.schema.feed.webhooks import WebhookName, webhook_arn
 from sos.catalog.schema.later_fields import document_codec
@@ -52,8 +53,7 @@ class Destination(StoredEnum):
     CLOUD_FUNCTION = 3
 
 
-@value()
-class NotificationRule:
+class NotificationRule(Struct, frozen=True, kw_only=True):
     """Sends the events of ``event_types`` whose key passes the filters to ``webhook``."""
 
     rule_id: str
@@ -165,8 +165,7 @@ _NAMES: Final = {
 }
 
 
-@value()
-class EventSource:
+class EventSource(Struct, frozen=True, kw_only=True):
     """What all records of one bucket share. The bucket may no longer exist."""
 
     bucket: str

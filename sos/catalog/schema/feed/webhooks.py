@@ -2,12 +2,13 @@
 
 import json
 import re
-from dataclasses import field
 from typing import Annotated, Final
+
+from msgspec import Struct
 
 from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.base.features import LEVEL_SAFE_DEFAULTS
-from sos.base.values import value
+from sos.base.text.redaction import repr_without
 from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.fields import BucketName, Codec, refuse, text
 from sos.shared.events import WEBHOOK_NAME
@@ -66,16 +67,17 @@ def webhook_of_arn(arn: str) -> str | None:
     return None if found is None else found[1]
 
 
-@value()
-class WebhookTarget:
+class WebhookTarget(Struct, frozen=True, kw_only=True):
     """The confidential part of a webhook. A URL can hold a token in its path or its query.
 
     ``secret`` has the form of Standard Webhooks: "whsec_" and the base64 of the signing key.
     """
 
-    url: str = field(repr=False)
-    secret: str = field(repr=False)
-    auth_token: str | None = field(default=None, repr=False)
+    url: str
+    secret: str
+    auth_token: str | None = None
+
+    __repr__ = repr_without("url", "secret", "auth_token")
 
     def encode(self) -> str:
         """Return the plaintext of ``WebhookRecord.target``."""
@@ -83,8 +85,7 @@ class WebhookTarget:
         return json.dumps([self.url, self.secret, *tokens])
 
 
-@value()
-class WebhookRecord:
+class WebhookRecord(Struct, frozen=True, kw_only=True):
     """A webhook. Only ``origin`` may be shown or logged.
 
     ``origin`` is the scheme, host and port of an HTTP URL, or a queue's URL without credentials.
@@ -95,8 +96,10 @@ class WebhookRecord:
     name: WebhookName
     origin: str
     created_ms: int
-    target: WrappedKey = field(repr=False)
+    target: WrappedKey
     has_auth_token: bool = False
+
+    __repr__ = repr_without("target")
 
     def open(self, wrapper: KeyWrapper) -> WebhookTarget:
         """Return the URL and the secrets. Raises: MasterKeyUnavailable."""
@@ -106,30 +109,26 @@ class WebhookRecord:
         return WebhookTarget(url=url, secret=secret, auth_token=tokens[0] if tokens else None)
 
 
-@value()
-class WebhookNames:
+class WebhookNames(Struct, frozen=True, kw_only=True):
     """The names of all webhooks, sorted."""
 
     names: tuple[str, ...] = ()
 
 
-@value()
-class PutWebhook:
+class PutWebhook(Struct, frozen=True, kw_only=True):
     """Register a webhook. Its name must be unused, unless ``replaces`` is set."""
 
     record: WebhookRecord
     replaces: bool = False
 
 
-@value()
-class RemoveWebhook:
+class RemoveWebhook(Struct, frozen=True, kw_only=True):
     """The command that removes a webhook from the registry."""
 
     name: WebhookName
 
 
-@value()
-class Delivery:
+class Delivery(Struct, frozen=True, kw_only=True):
     """The progress of one webhook in one bucket's feed."""
 
     webhook: WebhookName
@@ -142,8 +141,7 @@ class Delivery:
     last_skip_ms: int | None = None
 
 
-@value()
-class Period:
+class Period(Struct, frozen=True, kw_only=True):
     """The rules that a bucket's name had from the end of the previous period until ``end``.
 
     A period without rules has no events, and no bucket.
@@ -157,8 +155,7 @@ class Period:
     keep_s: int = 0
 
 
-@value()
-class BucketDeliveries:
+class BucketDeliveries(Struct, frozen=True, kw_only=True):
     """One ``Delivery`` for each webhook that the rules name, or for which former events wait."""
 
     bucket: str
@@ -170,8 +167,7 @@ class BucketDeliveries:
         return next((delivery for delivery in self.deliveries if delivery.webhook == webhook), None)
 
 
-@value()
-class RecordDelivery:
+class RecordDelivery(Struct, frozen=True, kw_only=True):
     """The command that advances a ``Delivery``, and sets or clears its error."""
 
     bucket: BucketName

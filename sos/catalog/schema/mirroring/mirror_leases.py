@@ -2,7 +2,8 @@
 
 from typing import Final, NamedTuple
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.model import AccessKeyId
 
@@ -11,8 +12,7 @@ LEASE_S_MAX: Final = 86_400
 SNAPSHOT_OWNER: Final = "lease"
 
 
-@value(kw_only=False)
-class MirrorLease:
+class MirrorLease(Struct, frozen=True):
     """The snapshots of one mirror and one caller. An ended lease remains, without snapshots."""
 
     mirror: str
@@ -50,8 +50,7 @@ class MirrorLeases(NamedTuple):
         return not base or self.revoked < base <= max([self.forgotten, *taken])
 
 
-@value()
-class SetMirrorLease:
+class SetMirrorLease(Struct, frozen=True, kw_only=True):
     """Renew a lease, and delete its snapshots before ``base``. A ``lease_s`` of 0 ends it."""
 
     access_key: AccessKeyId
@@ -66,8 +65,7 @@ class SetMirrorLease:
     records_progress: bool = False  # Updates ``reached_ms``.
 
 
-@value()
-class EndMirrorLeases:
+class EndMirrorLeases(Struct, frozen=True, kw_only=True):
     """End the expired leases. With ``revokes``, end all and stop their mirrors permanently."""
 
     bucket: BucketName

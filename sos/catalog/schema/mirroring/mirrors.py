@@ -1,11 +1,13 @@
 """The records and commands of the cluster that holds a mirror (docs/internals/catalog.md). Pure."""
 
-from dataclasses import field, replace
 from typing import Annotated, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL_TRUSTED_TIME
-from sos.base.values import value
+from sos.base.text.redaction import repr_without
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import BucketName, ObjectKey, Tags, fixed_bytes
 from sos.catalog.schema.model import (
@@ -55,19 +57,19 @@ class MirrorAccess(StoredEnum):
     OWN = 2  # Only the bucket's own settings.
 
 
-@value()
-class MirrorSource:
+class MirrorSource(Struct, frozen=True, kw_only=True):
     """How to reach the source. ``secret`` has the key id "" while there is no master key."""
 
     url: str
     access_key: str
-    secret: WrappedKey = field(repr=False)
+    secret: WrappedKey
     ca: bytes = b""  # PEM certificates that replace the system's.
     bandwidth_bytes_per_s: int = 0  # 0 means no limit.
 
+    __repr__ = repr_without("secret")
 
-@value()
-class SourceState:
+
+class SourceState(Struct, frozen=True, kw_only=True):
     """A snapshot of the source's bucket, and the bucket's settings at that time."""
 
     lineage: bytes
@@ -99,8 +101,7 @@ class SourceState:
         return (self.lineage, self.position) == (other.lineage, other.position)
 
 
-@value()
-class MirrorRound:
+class MirrorRound(Struct, frozen=True, kw_only=True):
     """The unfinished transfer of ``state``."""
 
     round_id: int  # ``Position.number`` of its start, which is also its staging bucket's id.
@@ -110,8 +111,7 @@ class MirrorRound:
     refusal: Rejection | None = None  # Why the last task did not apply it.
 
 
-@value()
-class MirrorRecord:
+class MirrorRecord(Struct, frozen=True, kw_only=True):
     """A mirror, or the record ``ALL_BUCKETS``."""
 
     bucket: str
@@ -184,8 +184,7 @@ class MirrorRecord:
         return "" if self.round is None else staging_name(self.bucket, self.round.round_id)
 
 
-@value()
-class AddMirror:
+class AddMirror(Struct, frozen=True, kw_only=True):
     """Create a mirror and its bucket. Without ``source``, it takes that of ``ALL_BUCKETS``."""
 
     bucket: BucketName
@@ -195,8 +194,7 @@ class AddMirror:
     access: MirrorAccess | None = None
 
 
-@value()
-class ChangeMirror:
+class ChangeMirror(Struct, frozen=True, kw_only=True):
     """Pause or resume a mirror, or change how it reaches its source. None keeps a value."""
 
     bucket: BucketName
@@ -205,8 +203,7 @@ class ChangeMirror:
     access: MirrorAccess | None = None
 
 
-@value()
-class Handover:
+class Handover(Struct, frozen=True, kw_only=True):
     """What changes in a bucket when its mirror ends. Each default keeps what the bucket has."""
 
     basis: bytes  # From ``basis_of``. Apply rejects a handover that was planned for another state.
@@ -221,8 +218,7 @@ class Handover:
         return documents_level(self.settings)
 
 
-@value()
-class EndMirror:
+class EndMirror(Struct, frozen=True, kw_only=True):
     """Make the bucket writable. A promotion without ``handover`` is one of level 14."""
 
     bucket: BucketName
@@ -231,8 +227,7 @@ class EndMirror:
     now_ms: int = 0
 
 
-@value()
-class ReportMirror:
+class ReportMirror(Struct, frozen=True, kw_only=True):
     """Set or clear the finding, and refresh the times and settings of an unchanged base."""
 
     bucket: BucketName
@@ -244,8 +239,7 @@ class ReportMirror:
 
 
 @Since(LEVEL_TRUSTED_TIME)
-@value()
-class RecordMirrorContact:
+class RecordMirrorContact(Struct, frozen=True, kw_only=True):
     """Store ``MirrorRecord.contact_ms``."""
 
     bucket: BucketName
@@ -253,8 +247,7 @@ class RecordMirrorContact:
     contact_ms: int
 
 
-@value()
-class BeginRound:
+class BeginRound(Struct, frozen=True, kw_only=True):
     """Open a round in place of any other. ``follows`` is the position of the base, if any."""
 
     bucket: BucketName
@@ -264,8 +257,7 @@ class BeginRound:
     is_full: bool = False
 
 
-@value()
-class SharedObject:
+class SharedObject(Struct, frozen=True, kw_only=True):
     """An object whose body the target has: under ``identity``, or in the key's current version."""
 
     key: ObjectKey
@@ -279,8 +271,7 @@ class SharedObject:
     keeps_body: bool = False
 
 
-@value()
-class StageChanges:
+class StageChanges(Struct, frozen=True, kw_only=True):
     """Stage the changes that need no bytes, and store the round's cursor unless it is None."""
 
     bucket: BucketName
@@ -290,8 +281,7 @@ class StageChanges:
     cursor: bytes | None = None
 
 
-@value()
-class CommitRound:
+class CommitRound(Struct, frozen=True, kw_only=True):
     """Apply a completely staged round: at once if it is small, or else by a task."""
 
     bucket: BucketName
@@ -299,8 +289,7 @@ class CommitRound:
     now_ms: int
 
 
-@value()
-class SweepMirror:
+class SweepMirror(Struct, frozen=True, kw_only=True):
     """Take one bounded step in deleting what ended rounds and mirrors have left."""
 
     now_ms: int

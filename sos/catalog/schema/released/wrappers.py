@@ -5,8 +5,9 @@ bytes: the decoded command has that field like any other.
 """
 
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any, Final, get_args
+
+from msgspec.structs import replace
 
 from sos.base.features import (
     LEVEL_ACCESS_CONTROL,

@@ -2,21 +2,20 @@
 
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema import lives
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.tables import Table, declare_table
 
 
-@value(kw_only=False)
-class Dropped:
+class Dropped(Struct, frozen=True):
     """A replica that was dropped at log ``index``. Its node cannot be listed for the blob."""
 
     index: int
 
 
-@value()
-class DropProgress:
+class DropProgress(Struct, frozen=True, kw_only=True):
     """How often a node has cleared dropped rows, and the highest index among those rows."""
 
     round: int = 0

@@ -5,14 +5,14 @@ See docs/internals/blob-lifecycle.md, "Dropping a replica".
 
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.model import BlobId, NodeId
 
 DROPS_MAX: Final = 256  # For one command. Each blob blocks the apply loop of every member briefly.
 
 
-@value()
-class Surplus:
+class Surplus(Struct, frozen=True, kw_only=True):
     """The replica of ``blob`` on ``node``, and the holders whose replicas stay."""
 
     blob: BlobId
@@ -20,15 +20,13 @@ class Surplus:
     keep: tuple[NodeId, ...]
 
 
-@value()
-class DropReplicas:
+class DropReplicas(Struct, frozen=True, kw_only=True):
     """Remove holders from blobs. Each node in ``keep`` has just verified its replica."""
 
     replicas: tuple[Surplus, ...]
 
 
-@value()
-class ClearDropped:
+class ClearDropped(Struct, frozen=True, kw_only=True):
     """Delete dropped rows of ``node`` and end its ``round``, unless that round has ended."""
 
     node: NodeId

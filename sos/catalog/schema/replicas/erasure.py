@@ -5,7 +5,8 @@ A command that changes the form of a blob returns ``Done(existed=False)`` if app
 
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.fields import BucketName
 from sos.catalog.schema.model import BlobId, Fragment, NodeId
 from sos.catalog.schema.replicas.placement import NodeCapacity
@@ -15,8 +16,7 @@ ENCODED_BYTES_MIN: Final = 1 << 20  # Apply uses this, so a change needs a new f
 MARKS_MAX: Final = 256  # For one command. Each blob blocks the apply loop of every member briefly.
 
 
-@value()
-class SetErasure:
+class SetErasure(Struct, frozen=True, kw_only=True):
     """Set the scheme, or None for off. ``nodes`` lets the first placement use the right weights."""
 
     scheme: Scheme | None
@@ -24,54 +24,47 @@ class SetErasure:
     min_bytes: int = ENCODED_BYTES_MIN  # Tests encode smaller blobs. The limit never rises again.
 
 
-@value()
-class SetErasureAge:
+class SetErasureAge(Struct, frozen=True, kw_only=True):
     """Set the age at which a blob is encoded."""
 
     after_s: int
     is_explicit: bool = False  # See ``PlacementPolicy``.
 
 
-@value()
-class AgeMark:
+class AgeMark(Struct, frozen=True, kw_only=True):
     """The leader had applied log ``index`` at this time of its wall clock."""
 
     time_ms: int
     index: int
 
 
-@value()
-class AgeMarks:
+class AgeMarks(Struct, frozen=True, kw_only=True):
     """The marks that give the age of the blobs that await encoding, oldest first."""
 
     marks: tuple[AgeMark, ...] = ()
 
 
-@value()
-class RecordAgeMarks:
+class RecordAgeMarks(Struct, frozen=True, kw_only=True):
     """Store the marks. Stale marks from a deposed leader can only delay the encoding."""
 
     state: AgeMarks
 
 
-@value()
-class SetBucketErasure:
+class SetBucketErasure(Struct, frozen=True, kw_only=True):
     """Set whether the blobs that are written to a bucket are exempt from encoding."""
 
     bucket: BucketName
     is_exempt: bool
 
 
-@value()
-class MarkExempt:
+class MarkExempt(Struct, frozen=True, kw_only=True):
     """Give existing blobs of a bucket the bucket's current exemption, or clear their mark."""
 
     bucket: BucketName
     blobs: tuple[BlobId, ...]
 
 
-@value()
-class EncodeBlob:
+class EncodeBlob(Struct, frozen=True, kw_only=True):
     """Replace a blob's replicas, or its fragments of another scheme, with ``fragments``.
 
     The fragments have fresh ids and are durable on their holders, and a decode has been verified.
@@ -82,24 +75,21 @@ class EncodeBlob:
     fragments: tuple[Fragment, ...]
 
 
-@value()
-class Swap:
+class Swap(Struct, frozen=True, kw_only=True):
     """A durable fragment with a fresh id, which has the same bytes as the fragment ``old``."""
 
     old: BlobId
     new: Fragment
 
 
-@value()
-class ReplaceFragments:
+class ReplaceFragments(Struct, frozen=True, kw_only=True):
     """Swap in rebuilt or moved fragments of ``blob``, either all of them or none."""
 
     blob: BlobId
     swaps: tuple[Swap, ...]
 
 
-@value()
-class DecodeBlob:
+class DecodeBlob(Struct, frozen=True, kw_only=True):
     """Replace a blob's fragments with the whole replicas on ``holders``.
 
     Before the replicas were written or verified, the proposer saw that the holders had no dropped
@@ -111,8 +101,7 @@ class DecodeBlob:
     checked_index: int
 
 
-@value()
-class AbandonFragments:
+class AbandonFragments(Struct, frozen=True, kw_only=True):
     """Prevent any later command from listing these fragment ids.
 
     A fragment that the catalog already lists is not affected.

@@ -2,15 +2,15 @@
 
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema import keys, lives
 from sos.catalog.schema.model import BlobRecord
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN, AgeMarks
 from sos.catalog.schema.tables import Table, declare_table, state_key
 
 
-@value()
-class Encodable:
+class Encodable(Struct, frozen=True, kw_only=True):
     """The totals of the index of encodable blobs, whatever their age and the cluster's scheme."""
 
     blob_count: int = 0
@@ -24,8 +24,7 @@ class Encodable:
         return record.size_bytes >= self.min_bytes and record.is_replicated and not record.is_exempt
 
 
-@value(kw_only=False)
-class Exemption:
+class Exemption(Struct, frozen=True):
     """A bucket opted out of erasure coding at log ``index``."""
 
     index: int

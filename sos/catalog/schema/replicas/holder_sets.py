@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_HOLDER_INDEX
-from sos.base.values import value
 from sos.catalog.schema import keys, lives
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.tables import Table, declare_table, state_key
@@ -21,8 +22,7 @@ from sos.shared.redundancy import Scheme
 _DIGEST_BYTES: Final = 16
 
 
-@value()
-class HolderIndexState:
+class HolderIndexState(Struct, frozen=True, kw_only=True):
     """The state of the index, and how the catalog tracks replicas."""
 
     # True while the number of replicas is a number. Members then have no missing-replica rows.
@@ -40,8 +40,7 @@ class HolderIndexState:
         return self.position is None or blob <= self.position
 
 
-@value()
-class HolderSet:
+class HolderSet(Struct, frozen=True, kw_only=True):
     """The blobs that have exactly these holders. A set without blobs has no row.
 
     ``holders`` is sorted, can be empty, and can include learners and removed members. With a

@@ -6,7 +6,8 @@
 import re
 from typing import Annotated, Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.fields import Codec, number, refuse, text
 from sos.catalog.schema.model import NodeId
 from sos.shared.redundancy import (
@@ -43,8 +44,7 @@ AwaySeconds = Annotated[int, Codec(_away_s)]
 Zone = Annotated[str, Codec(_zone)]
 
 
-@value()
-class NodePlacement:
+class NodePlacement(Struct, frozen=True, kw_only=True):
     """What placement knows about one member. A wiped node keeps its name, and so its entry."""
 
     name: str
@@ -53,8 +53,7 @@ class NodePlacement:
     is_out: bool = False  # The member has been away for longer than ``away_s``.
 
 
-@value()
-class PlacementPolicy:
+class PlacementPolicy(Struct, frozen=True, kw_only=True):
     """How many replicas each blob has, and where. A catalog without the row has the defaults.
 
     ``nodes`` is sorted by name, and is empty unless ``is_placed``. It can lack a new member
@@ -96,8 +95,7 @@ class PlacementPolicy:
 FULL_REPLICATION: Final = PlacementPolicy()
 
 
-@value()
-class NodeCapacity:
+class NodeCapacity(Struct, frozen=True, kw_only=True):
     """The zone and the capacity that a member has reported."""
 
     name: str
@@ -105,45 +103,39 @@ class NodeCapacity:
     capacity_bytes: int
 
 
-@value()
-class SetReplicas:
+class SetReplicas(Struct, frozen=True, kw_only=True):
     """Set the number of replicas. ``nodes`` lets the first placement use the right weights."""
 
     replicas: Replicas
     nodes: tuple[NodeCapacity, ...] = ()
 
 
-@value()
-class SetAwayTime:
+class SetAwayTime(Struct, frozen=True, kw_only=True):
     """Set how long a member may be away before its replicas are restored on other members."""
 
     away_s: AwaySeconds
 
 
-@value()
-class RecordCapacities:
+class RecordCapacities(Struct, frozen=True, kw_only=True):
     """Record the zones and capacities of some members, if the policy ``is_placed``."""
 
     nodes: tuple[NodeCapacity, ...]
 
 
-@value()
-class SetNodeOut:
+class SetNodeOut(Struct, frozen=True, kw_only=True):
     """Mark a member as out, or as back, if the policy ``is_placed``."""
 
     name: str
     is_out: bool
 
 
-@value()
-class RetirementRecord:
+class RetirementRecord(Struct, frozen=True, kw_only=True):
     """`sos disk retire` has begun for a drive. The row has no meaning once the drive is removed."""
 
     node: NodeId
 
 
-@value()
-class SetRetiring:
+class SetRetiring(Struct, frozen=True, kw_only=True):
     """Record or cancel the intent to retire a drive, which only the status reads."""
 
     node: NodeId
@@ -153,8 +145,7 @@ class SetRetiring:
 PlacementCommand = SetReplicas | SetAwayTime | RecordCapacities | SetNodeOut | SetRetiring
 
 
-@value()
-class RebalancePass:
+class RebalancePass(Struct, frozen=True, kw_only=True):
     """The position of the rebalancing pass for one placement.
 
     The placement is identified by the policy's ``revision`` and by ``joined_index``, the log index
@@ -173,8 +164,7 @@ class RebalancePass:
         return self.revision >= other.revision and self.joined_index >= other.joined_index
 
 
-@value()
-class RecordRebalance:
+class RecordRebalance(Struct, frozen=True, kw_only=True):
     """Store the position of the pass, unless a pass for a newer placement has begun."""
 
     state: RebalancePass

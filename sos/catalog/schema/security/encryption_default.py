@@ -2,8 +2,9 @@
 
 from typing import Final, NamedTuple, Self
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_TRUSTED_TIME
-from sos.base.values import value
 
 # A gateway trusts the defaults in its view for this long after it began a read barrier. A call that
 # sets a default waits longer than that before it returns, so that every later write sees it.
@@ -44,8 +45,7 @@ class BucketEncryption(NamedTuple):
         )
 
 
-@value()
-class ClusterEncryption:
+class ClusterEncryption(Struct, frozen=True, kw_only=True):
     """The cluster-wide default, which has a row only while it is on."""
 
     since_index: int

@@ -8,10 +8,11 @@ or have the key id "" in a cluster without one. See docs/internals/catalog.md, "
 import re
 from typing import Annotated, Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.admin_actions import ADMINISTRATOR_POLICY
-from sos.base.values import value
 from sos.catalog.schema.fields import Codec, account_id, refuse, text
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.security.condition_keys import policy_level
@@ -52,8 +53,7 @@ class IdentityKind(StoredEnum):
     ROLE = 3
 
 
-@value()
-class IdentityRecord:
+class IdentityRecord(Struct, frozen=True, kw_only=True):
     """A user, a group or a role. Its name is unique for its account and kind, ignoring case."""
 
     unique_id: _Id
@@ -73,15 +73,13 @@ class IdentityRecord:
     revision: int = 0  # Apply counts the changes.
 
 
-@value()
-class PolicyVersion:
+class PolicyVersion(Struct, frozen=True, kw_only=True):
     number: int
     document: str
     created_ms: int
 
 
-@value()
-class PolicyRecord:
+class PolicyRecord(Struct, frozen=True, kw_only=True):
     """A managed policy. Its name is unique in its account, ignoring case."""
 
     unique_id: _Id
@@ -103,8 +101,7 @@ class PolicyRecord:
         )
 
 
-@value()
-class SignInSettings:
+class SignInSettings(Struct, frozen=True, kw_only=True):
     """How people sign in to the console through an issuer."""
 
     client_id: str
@@ -114,8 +111,7 @@ class SignInSettings:
     display_name: str = ""
 
 
-@value()
-class ProviderRecord:
+class ProviderRecord(Struct, frozen=True, kw_only=True):
     """An OpenID Connect issuer. It belongs to the whole cluster."""
 
     unique_id: _Id
@@ -170,8 +166,7 @@ class FormerGrant(NamedTuple):
     changed_ms: int
 
 
-@value()
-class TokenSeal:
+class TokenSeal(Struct, frozen=True, kw_only=True):
     """A secret that seals session tokens. New tokens use the seal with the highest number."""
 
     number: int
@@ -186,15 +181,13 @@ class TokenSeal:
         return f"{self.number:019d}"
 
 
-@value()
-class IdentityState:
+class IdentityState(Struct, frozen=True, kw_only=True):
     """``epoch`` counts the commands that edited or deleted a group, policy, issuer or seal."""
 
     epoch: int = 0
 
 
-@value(kw_only=False)
-class IndexEntry:
+class IndexEntry(Struct, frozen=True):
     """A row of the index that apply derives from the records."""
 
     target: str  # A unique id, or the id of an access key.
@@ -228,8 +221,7 @@ class DeletedRow(NamedTuple):
     key: Annotated[str, Codec(stored_id)]
 
 
-@value()
-class ChangeIdentities:
+class ChangeIdentities(Struct, frozen=True, kw_only=True):
     """Store and delete records atomically, unless the rows that its author has ``seen`` changed.
 
     ``IdentityDraft`` builds this command. ``access_key`` is the author's signer id.

@@ -3,19 +3,19 @@
 See docs/internals/catalog.md, "Master keys".
 """
 
-from dataclasses import replace
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
-from sos.base.values import value
 from sos.catalog.schema.layout import base_codec
 from sos.catalog.schema.model import AccessKeyRecord
 
 RETIRED_KEYS_KEPT: Final = 100
 
 
-@value()
-class MasterKeyState:
+class MasterKeyState(Struct, frozen=True, kw_only=True):
     """The master keys that the cluster has adopted, and the progress of rewrapping.
 
     New data keys and secrets are wrapped by ``current``. Rows may still be wrapped by a

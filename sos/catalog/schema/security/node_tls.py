@@ -1,6 +1,7 @@
 """The record of TLS between nodes. It holds nothing that is derived from a cluster key. Pure."""
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.shared.since import StoredEnum
 
 
@@ -12,8 +13,7 @@ class RotationPhase(StoredEnum):
     DONE = 3  # Members refuse the old key.
 
 
-@value()
-class NodeTlsRecord:
+class NodeTlsRecord(Struct, frozen=True, kw_only=True):
     """While this row exists, the cluster requires TLS. It describes the latest key rotation."""
 
     rotation: int = 0  # Counts the rotations that have begun.

@@ -1,7 +1,8 @@
 """Reads and replaces the field of a record that belongs under the master key. Pure."""
 
-from dataclasses import replace
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 

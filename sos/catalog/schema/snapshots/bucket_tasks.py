@@ -6,8 +6,9 @@ A *task* is a rollback, a fork or a mirror's round. See docs/internals/catalog.m
 from enum import Enum
 from typing import Annotated, Final
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_TRUSTED_TIME
-from sos.base.values import value
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import BucketName, Codec, key_text, number, refuse
 from sos.catalog.schema.model import AccessKeyId, BucketSetting
@@ -58,8 +59,7 @@ class TaskEffect(Enum):
     LOCK_ADDED = 9
 
 
-@value()
-class TaskOptions:
+class TaskOptions(Struct, frozen=True, kw_only=True):
     """What the caller of a task may do beyond reading and writing objects.
 
     A task without options follows the rules of level 12: it restores no lock and counts no effect.
@@ -69,8 +69,7 @@ class TaskOptions:
     keeps_encryption: bool = False  # Accepts objects that the encryption settings now refuse.
 
 
-@value()
-class LostObject:
+class LostObject(Struct, frozen=True, kw_only=True):
     """A key whose object in the snapshot has lost its data."""
 
     key: str
@@ -79,8 +78,7 @@ class LostObject:
     is_kept: bool
 
 
-@value()
-class BucketTask:
+class BucketTask(Struct, frozen=True, kw_only=True):
     """A running or finished task, with all that the next step needs."""
 
     task_id: int  # ``Position.number`` of the command that started it.
@@ -128,8 +126,7 @@ class BucketTask:
         return self.adds_objects - self.frees_objects
 
 
-@value()
-class SnapshotSchedule:
+class SnapshotSchedule(Struct, frozen=True, kw_only=True):
     """Takes a snapshot at each multiple of ``every_s``, and keeps the newest ``keep`` of them."""
 
     bucket: str
@@ -152,8 +149,7 @@ def _at_most(limit: int) -> Codec:
     return Codec(decode)
 
 
-@value()
-class StartRollback:
+class StartRollback(Struct, frozen=True, kw_only=True):
     """Take ``undo_snapshot``, and start to return the keys under ``prefix`` to ``snapshot``."""
 
     access_key: AccessKeyId
@@ -166,8 +162,7 @@ class StartRollback:
     options: TaskOptions | None = None
 
 
-@value()
-class StartFork:
+class StartFork(Struct, frozen=True, kw_only=True):
     """Start to fill the new bucket ``target`` from a snapshot, or from the current state."""
 
     access_key: AccessKeyId
@@ -183,8 +178,7 @@ class StartFork:
         return documents_level(self.settings)
 
 
-@value()
-class CancelTask:
+class CancelTask(Struct, frozen=True, kw_only=True):
     """Make the next steps of a rollback or fork of ``bucket`` revert what it has written."""
 
     access_key: AccessKeyId
@@ -194,16 +188,14 @@ class CancelTask:
     is_operator: bool = False  # The operator needs no key, and no access setting applies.
 
 
-@value()
-class AdvanceTask:
+class AdvanceTask(Struct, frozen=True, kw_only=True):
     """Take the next step of the task that writes ``target``. Any node may propose this."""
 
     target: BucketName
     now_ms: int
 
 
-@value()
-class SetSnapshotSchedule:
+class SetSnapshotSchedule(Struct, frozen=True, kw_only=True):
     """Set the bucket's schedule. A 0 in either amount removes it, and keeps its snapshots."""
 
     access_key: AccessKeyId
@@ -214,8 +206,7 @@ class SetSnapshotSchedule:
     access_epoch: int = 0
 
 
-@value()
-class RunSchedule:
+class RunSchedule(Struct, frozen=True, kw_only=True):
     """Delete surplus snapshots of the schedule, or else take the one that is due."""
 
     bucket: BucketName

@@ -6,9 +6,10 @@ The state of a bucket *at a number* includes every command up to that ``Position
 from enum import Enum
 from typing import Annotated, Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.snapshot_names import alias_of, is_snapshot_name
-from sos.base.values import value
 from sos.catalog.schema.fields import BucketName, Codec, Tags, refuse, text
 from sos.catalog.schema.model import AccessKeyId
 from sos.shared.since import Since
@@ -35,8 +36,7 @@ class ReleaseState(Enum):
     KEPT = 2  # The website was deleted, and none was created since. A bucket has at most one.
 
 
-@value()
-class BucketSnapshot:
+class BucketSnapshot(Struct, frozen=True, kw_only=True):
     """A name for the state of a bucket at ``number``."""
 
     bucket: str
@@ -62,8 +62,7 @@ class ImageSpan(NamedTuple):
     until: int
 
 
-@value(kw_only=False)
-class TimeMark:
+class TimeMark(Struct, frozen=True):
     """At the start of the second ``time_s``, the bucket was in the state at ``number``."""
 
     opened: int  # ``Window.opened`` of the window that wrote the mark.
@@ -97,8 +96,7 @@ class HistoryOwner(NamedTuple):
     bucket: str
 
 
-@value()
-class CreateSnapshot:
+class CreateSnapshot(Struct, frozen=True, kw_only=True):
     """Name the bucket's current state, or its state at the start of the second of ``at_ms``."""
 
     access_key: AccessKeyId
@@ -109,8 +107,7 @@ class CreateSnapshot:
     access_epoch: int = 0
 
 
-@value()
-class DeleteSnapshot:
+class DeleteSnapshot(Struct, frozen=True, kw_only=True):
     """Delete a snapshot. ``TrimHistory`` then releases what only this snapshot kept."""
 
     access_key: AccessKeyId
@@ -119,8 +116,7 @@ class DeleteSnapshot:
     access_epoch: int = 0
 
 
-@value()
-class SetHistoryWindow:
+class SetHistoryWindow(Struct, frozen=True, kw_only=True):
     """Keep every state of the bucket for ``keep_s`` seconds. 0 discards the window."""
 
     access_key: AccessKeyId
@@ -130,8 +126,7 @@ class SetHistoryWindow:
     access_epoch: int = 0
 
 
-@value()
-class TrimHistory:
+class TrimHistory(Struct, frozen=True, kw_only=True):
     """Take one bounded step in deleting the history that no snapshot or window needs."""
 
     bucket_id: int
@@ -139,8 +134,7 @@ class TrimHistory:
 
 
 @Since(LEVEL_TRUSTED_TIME)
-@value()
-class RepairMarks:
+class RepairMarks(Struct, frozen=True, kw_only=True):
     """Take one bounded step in replacing the time marks that lie in the future."""
 
     bucket_id: int

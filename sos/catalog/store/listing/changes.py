@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.errors import Corruption, SosError
-from sos.base.values import value
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS, event_position, events_prefix
 from sos.catalog.schema.feed.changes import Event, EventPosition, FeedEntry, FeedRange, is_recording
 from sos.catalog.schema.feed.cursors import CursorCodec, CursorExpired
@@ -28,8 +29,7 @@ class NotRecording(SosError):
     """The bucket has no enabled feed, no notification configuration and no listener."""
 
 
-@value()
-class EventPage:
+class EventPage(Struct, frozen=True, kw_only=True):
     """The matching events up to ``position``, which also advances over the other events."""
 
     entries: tuple[FeedEntry, ...]
@@ -37,8 +37,7 @@ class EventPage:
     has_more: bool  # Whether events follow ``position``. They may not match.
 
 
-@value()
-class ChangePage:
+class ChangePage(Struct, frozen=True, kw_only=True):
     """An ``EventPage`` for a client."""
 
     entries: tuple[FeedEntry, ...]

@@ -5,9 +5,10 @@ The methods touch the disk, so callers run them in a thread.
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.errors import CorruptRow
 from sos.catalog.schema import keys, records

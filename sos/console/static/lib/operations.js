@@ -19,7 +19,7 @@
 /** @typedef {{name: string}} ExistingBucket */
 /** @typedef {{name: string, label: string, lines: Array<string>}} SettingRow */
 /** @typedef {{settings: Array<SettingRow>}} Settings */
-/** @typedef {{name: string, is_enabled: boolean, has_notifications: boolean, has_listeners: boolean, keep_s: number | null, oldest_event: string | null, newest_event: string | null}} NamedFeed */
+/** @typedef {{is_enabled: boolean, has_notifications: boolean, has_listeners: boolean, keep_s: number | null, oldest_event: string | null, newest_event: string | null, name: string}} NamedFeed */
 /** @typedef {{name: string, keep_s?: number | null}} NewFeed */
 /** @typedef {{name: string, action: string, resource?: string, is_role?: boolean, context?: Array<string>, account?: string}} Question */
 /** @typedef {{is_allowed: boolean, reason: string, statement: string, notes: Array<string>}} AccessDecision */

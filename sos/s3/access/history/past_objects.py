@@ -8,8 +8,9 @@ does not undo a restriction that was added since, even after the object is delet
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.catalog.rules.history.last_tags import last_tags

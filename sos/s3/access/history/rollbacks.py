@@ -13,9 +13,10 @@ A search that would outlast the client's timeout ends with a 503, and the retry 
 import asyncio
 import math
 from collections.abc import Hashable, Mapping
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from sos.base.errors import NotAllowed
 from sos.base.names.kms_key import KmsKey
@@ -53,15 +54,14 @@ class _Rights(NamedTuple):
     context: Mapping[str, str]
 
 
-@dataclass(slots=True)
-class Search:
+class Search(Struct):
     """How far the search of one snapshot has come."""
 
     number: int = 0  # The snapshot's position.
     cursor: bytes = b""
     # Keys whose object is refused, but is still current. Their next change may leave no trace after
     # the cursor, so they are examined again.
-    still_current: list[str] = field(default_factory=list)
+    still_current: list[str] = []
 
 
 class RollbackAuthorizer:

@@ -6,10 +6,12 @@ A policy with an operator that is not in this module's tables is rejected.
 import ipaddress
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
 from datetime import UTC
 from functools import cached_property
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.names.kms_key import name_in_pattern, spellings_of
 from sos.base.names.leading_slash import merge_slashes, names_slash_key, without_leading_slash
@@ -53,8 +55,7 @@ _NARROWING: Final = frozenset(
 _PREFIX_BITS_MIN: Final = {4: 8, 6: 32}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Condition:
+class Condition(Struct, frozen=True, kw_only=True, dict=True):
     """One operator applied to one condition key.
 
     ``when_absent`` is the result for a request without the key. ``narrows`` means that the

@@ -5,8 +5,9 @@ The differences from AWS are listed in docs/reference/minio-server.md, "Policies
 
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from sos.catalog.schema.security.condition_keys import GROUPS, basic_key_type
 from sos.s3.access.actions import ACTIONS, OBJECT

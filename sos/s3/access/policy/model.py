@@ -6,10 +6,12 @@ IAM User Guide, policy evaluation logic.
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS, EXPLICIT_ACTIONS
 from sos.catalog.schema.security.condition_keys import (
@@ -76,8 +78,7 @@ class Resource(NamedTuple):
         return self.path.matches(request.resource)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Statement:
+class Statement(Struct, frozen=True, kw_only=True):
     """One policy statement. ``principals`` is None if it is for every principal.
 
     Each ``is_not_*`` flag inverts its list, as NotPrincipal, NotAction and NotResource do.
@@ -199,8 +200,7 @@ class KmsDeny(NamedTuple):
     exempt_names: tuple[Pattern, ...]
 
 
-@dataclass(frozen=True, kw_only=True)
-class Policy:
+class Policy(Struct, frozen=True, kw_only=True, dict=True):
     """A parsed policy. ``name`` describes it in messages, such as "the session policy"."""
 
     name: str

@@ -6,10 +6,9 @@ subclasses of this module, so the evaluation of other statements costs nothing m
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
 from functools import lru_cache
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.model import Effect, PolicyRequest, Statement
@@ -33,16 +32,14 @@ def _is_caller(names: frozenset[str], context: Mapping[str, str]) -> bool:
     return not names.isdisjoint(names_of(context.get("aws:principalarn", "")))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _StatementByName(Statement):
+class _StatementByName(Statement, frozen=True, kw_only=True):
     namesakes: frozenset[str]
 
     def _names(self, request: PolicyRequest) -> bool:
         return _is_caller(self.namesakes, request.context) or super()._names(request)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _ConditionByName(Condition):
+class _ConditionByName(Condition, frozen=True, kw_only=True):
     namesakes: tuple[tuple[str, frozenset[str]], ...]  # Values, and the names that they stand for.
 
     def holds(self, context: Mapping[str, str]) -> bool:

@@ -1,8 +1,9 @@
 """The notes that a stored policy keeps among the bindings of its principals. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct
 
 from sos.catalog.schema.security.condition_keys import LEVEL_16_MARK
 
@@ -27,19 +28,18 @@ def predates_aws_audience(bindings: Mapping[str, str]) -> bool:
     return bool(bindings) and LEVEL_16_MARK not in bindings
 
 
-@dataclass(slots=True, kw_only=True)
-class Notes:
+class Notes(Struct, kw_only=True):
     """The facts that a policy from another cluster needs besides its text."""
 
     # Maps a reference to the ``names_of`` that it restricts, joined by spaces.
-    names: dict[str, str] = field(default_factory=dict)
+    names: dict[str, str] = {}
     # Maps the canonical id of an account that this cluster lacks to the account's name.
-    accounts: dict[str, str] = field(default_factory=dict)
+    accounts: dict[str, str] = {}
     # Maps a unique id that this cluster lacks to its ARN, or to "" if the identity was deleted.
-    identities: dict[str, str] = field(default_factory=dict)
+    identities: dict[str, str] = {}
     # Maps a confirmed grant to the grant that it replaced. Both are a unique id, a space and a
     # reference.
-    originals: dict[str, str] = field(default_factory=dict)
+    originals: dict[str, str] = {}
     first_owner: str | None = None  # The canonical id of the bucket's first owner, if it changed.
 
     @classmethod

@@ -1,8 +1,10 @@
 """The sender of a request as policies see it: an account, a user or a role session. Pure."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.schema.model import NOBODY, AccountId, account_number
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESTRICTING
@@ -11,8 +13,7 @@ from sos.s3.access.policy.model import S3_SCOPE, KmsDeny, Policy, PolicyRequest
 _Tags = Iterable[tuple[str, str]]
 
 
-@dataclass(frozen=True)
-class Principal:
+class Principal(Struct, frozen=True, dict=True):
     """A principal, with the policies that it brings to every request."""
 
     account: AccountId
@@ -21,7 +22,7 @@ class Principal:
     identity_id: str = ""  # the unique id of the user or role
     policies: tuple[Policy, ...] | None = None  # None for the account itself, which needs none
     narrowing: tuple[Policy, ...] = ()  # of the key and the session; each must allow a request
-    context: Mapping[str, str] = field(default_factory=dict)  # the principal's condition keys
+    context: Mapping[str, str] = {}  # the principal's condition keys
 
     def as_user(
         self, *, unique_id: str, arn: str, name: str, policies: Iterable[Policy], tags: _Tags = ()

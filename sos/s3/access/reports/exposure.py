@@ -5,8 +5,9 @@ neither an anonymous client nor an arbitrary account can use it or any of its ob
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
+
+from msgspec import Struct
 
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import NOBODY, AccountId, BucketSetting, ObjectRecord
@@ -44,18 +45,15 @@ class Exposure(NamedTuple):
     text: str  # It completes the sentence "The bucket is ...".
 
 
-@dataclass(slots=True)
-class ObjectAcls:
+class ObjectAcls(Struct):
     """What a search has found out about the ACLs and the owners of a bucket's objects."""
 
     is_complete: bool = True  # Whether the other fields account for every version.
     public_key: str = ""  # The first key with a version that its ACL opens to everyone.
     is_unfinished: bool = False  # Whether ``public_key`` is the key of an unfinished upload.
     # One version for each combination of ACL and owner.
-    samples: dict[tuple[str, AccountId], ObjectRecord] = field(default_factory=dict)
-    _public_grants: dict[tuple[str, AccountId], list[tuple[Principal, str]]] = field(
-        default_factory=dict
-    )
+    samples: dict[tuple[str, AccountId], ObjectRecord] = {}
+    _public_grants: dict[tuple[str, AccountId], list[tuple[Principal, str]]] = {}
     _evaluations: int = 0
 
     def add(

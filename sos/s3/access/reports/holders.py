@@ -6,9 +6,10 @@ out. An issuer that a node's environment variables declare is an ordinary record
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Final, assert_never
+
+from msgspec import Struct
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyRecord, AccountId
@@ -39,8 +40,7 @@ _ROOT_ACCOUNT: Final = AccountId("")
 _TABLES: Final = {table.prefix: table for table in TABLE_OF.values()}
 
 
-@dataclass(frozen=True, slots=True)
-class IdentityHolder:
+class IdentityHolder(Struct, frozen=True):
     """A user, or the sessions of a role."""
 
     identity: IdentityRecord
@@ -65,8 +65,7 @@ class IdentityHolder:
         return stored_principals.as_user(account, reader, self.identity)
 
 
-@dataclass(frozen=True, slots=True)
-class KeyHolder:
+class KeyHolder(Struct, frozen=True):
     """An access key. Without a user, it acts for its account."""
 
     key: AccessKeyRecord
@@ -92,8 +91,7 @@ class KeyHolder:
         return stored_principals.narrowed_by_key(owner, self.key)
 
 
-@dataclass(frozen=True, slots=True)
-class SignOnHolder:
+class SignOnHolder(Struct, frozen=True):
     """The people who sign in through an issuer, and whose claim names only ``group``.
 
     The group gets policies by a mapping, or because a policy has its name. ``EVERYONE`` stands for

@@ -1,6 +1,5 @@
 """Operations on the ACL of a bucket or an object, and GetBucketPolicyStatus. Pure."""
 
-from sos.base.values import value
 from sos.s3.access.buckets.acl import GRANT_HEADERS, parse_acl
 from sos.s3.errors import InvalidRequest, MissingSecurityHeader
 from sos.s3.protocol.body_plan import BodyPlan, has_body
@@ -28,8 +27,7 @@ def _parse_new_acl(request: Request) -> tuple[str, BodyPlan | None]:
     return "", plan_configuration(request)
 
 
-@value()
-class GetBucketAcl(BucketOperation):
+class GetBucketAcl(BucketOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -47,8 +45,7 @@ declare(
 )
 
 
-@value()
-class PutBucketAcl(BucketOperation):
+class PutBucketAcl(BucketOperation, frozen=True, kw_only=True):
     """``acl`` comes from the headers. It is empty if the body holds the ACL."""
 
     acl: str
@@ -78,8 +75,7 @@ declare(
 )
 
 
-@value()
-class GetObjectAcl(VersionOperation):
+class GetObjectAcl(VersionOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -99,8 +95,7 @@ declare(
 )
 
 
-@value()
-class PutObjectAcl(VersionOperation):
+class PutObjectAcl(VersionOperation, frozen=True, kw_only=True):
     """``acl`` comes from the headers. It is empty if the body holds the ACL."""
 
     acl: str
@@ -137,8 +132,7 @@ declare(
 )
 
 
-@value()
-class GetBucketPolicyStatus(BucketOperation):
+class GetBucketPolicyStatus(BucketOperation, frozen=True, kw_only=True):
     pass
 
 

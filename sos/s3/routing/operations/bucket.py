@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from sos.base.values import value
 from sos.s3.access.buckets.acl import GRANT_HEADERS, parse_acl
 from sos.s3.access.buckets.bucket_settings import Ownership
 from sos.s3.documents.object_lock import ENABLED_HEADER
@@ -15,8 +14,7 @@ from sos.s3.routing.unsupported_headers import FORCE_CREATE, FORCE_DELETE, TIGRI
 _OWNERSHIPS: Final = frozenset(ownership.value for ownership in Ownership)
 
 
-@value()
-class CreateBucket(BucketOperation):
+class CreateBucket(BucketOperation, frozen=True, kw_only=True):
     """``body`` is None if the request has none. ``acl`` and ``ownership`` are empty if not sent."""
 
     body: BodyPlan | None
@@ -58,8 +56,7 @@ declare(
 )
 
 
-@value()
-class HeadBucket(BucketOperation):
+class HeadBucket(BucketOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -76,8 +73,7 @@ declare(
 )
 
 
-@value()
-class DeleteBucket(BucketOperation):
+class DeleteBucket(BucketOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -95,8 +91,7 @@ declare(
 )
 
 
-@value()
-class GetBucketLocation(BucketOperation):
+class GetBucketLocation(BucketOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -115,8 +110,7 @@ declare(
 )
 
 
-@value()
-class GetBucketVersioning(BucketOperation):
+class GetBucketVersioning(BucketOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -134,8 +128,7 @@ declare(
 )
 
 
-@value()
-class PutBucketVersioning(BucketOperation):
+class PutBucketVersioning(BucketOperation, frozen=True, kw_only=True):
     body: BodyPlan
 
 

@@ -6,7 +6,6 @@ configuration that SOS lacks, such as logging. SOS reports it as AWS does when i
 
 from typing import Final
 
-from sos.base.values import value
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
@@ -54,8 +53,7 @@ _SELECTORS: Final = {setting: selector for selector, (setting, _) in _SETTINGS.i
 _WITH_STATUS: Final = ("website", "sos-leading-slash")
 
 
-@value()
-class SettingOperation(BucketOperation):
+class SettingOperation(BucketOperation, frozen=True, kw_only=True):
     setting: BucketSetting
 
     @property
@@ -64,21 +62,18 @@ class SettingOperation(BucketOperation):
         return _SELECTORS[self.setting]
 
 
-@value()
-class GetBucketSetting(SettingOperation):
+class GetBucketSetting(SettingOperation, frozen=True, kw_only=True):
     wants_protection: bool = False  # `sos import` asks for the bucket's whole protection.
     # `sos bucket website` asks why a site is not public, and `drop-leading-slash` asks which grants
     # would stop working.
     wants_status: bool = False
 
 
-@value()
-class PutBucketSetting(SettingOperation):
+class PutBucketSetting(SettingOperation, frozen=True, kw_only=True):
     body: BodyPlan
 
 
-@value()
-class DeleteBucketSetting(SettingOperation):
+class DeleteBucketSetting(SettingOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -182,24 +177,21 @@ _WITHOUT_DELETE: Final = ("abac", "default-storage-class")
 WITH_DEFAULT: Final = frozenset({"accelerate", "logging", "requestPayment", *_WITHOUT_DELETE})
 
 
-@value()
-class GetSubresource(BucketOperation):
+class GetSubresource(BucketOperation, frozen=True, kw_only=True):
     """A GET of a configuration that is always unset."""
 
     selector: str
     configuration_id: str | None
 
 
-@value()
-class PutSubresource(BucketOperation):
+class PutSubresource(BucketOperation, frozen=True, kw_only=True):
     """A PUT that succeeds only if its document states the default."""
 
     selector: str
     body: BodyPlan
 
 
-@value()
-class DeleteSubresource(BucketOperation):
+class DeleteSubresource(BucketOperation, frozen=True, kw_only=True):
     """A DELETE that succeeds and changes nothing."""
 
     selector: str

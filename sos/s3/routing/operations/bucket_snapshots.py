@@ -9,7 +9,6 @@ from sos.base.limits import KEY_BYTES_MAX, LIST_KEYS_MAX
 from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.snapshot_names import NAME_RULES, is_snapshot_name
-from sos.base.values import value
 from sos.catalog.schema.snapshots.bucket_tasks import EVERY_MAX_S, SCHEDULE_KEEP_MAX
 from sos.s3.errors import InvalidArgument, InvalidBucketName, InvalidRequest
 from sos.s3.protocol.body_plan import BodyPlan, has_body
@@ -25,8 +24,7 @@ _KEEP_S_MAX: Final = 100 * 366 * 86_400
 _NUMBER_MAX: Final = 2**63 - 1
 
 
-@value()
-class SnapshotOperation(BucketOperation):
+class SnapshotOperation(BucketOperation, frozen=True, kw_only=True):
     """An operation on snapshots.
 
     A request in Tigris's form has no ``selector``, and may have the body of a CreateBucket.
@@ -40,27 +38,23 @@ class SnapshotOperation(BucketOperation):
         return not self.selector
 
 
-@value()
-class ListSnapshots(SnapshotOperation):
+class ListSnapshots(SnapshotOperation, frozen=True, kw_only=True):
     holding: str = ""  # if set, only the snapshots that hold this key are listed
     after: str = ""
     limit: int = LIST_KEYS_MAX
 
 
-@value()
-class CreateSnapshot(SnapshotOperation):
+class CreateSnapshot(SnapshotOperation, frozen=True, kw_only=True):
     name: str  # SOS chooses one if a request of Tigris's has none
     at_ms: int | None = None
     ago_s: int | None = None
 
 
-@value()
-class DeleteSnapshot(SnapshotOperation):
+class DeleteSnapshot(SnapshotOperation, frozen=True, kw_only=True):
     name: str
 
 
-@value()
-class DiffSnapshots(SnapshotOperation):
+class DiffSnapshots(SnapshotOperation, frozen=True, kw_only=True):
     old: str
     new: str | None = None  # None for the current state
     prefix: str = ""
@@ -68,50 +62,42 @@ class DiffSnapshots(SnapshotOperation):
     limit: int = LIST_KEYS_MAX
 
 
-@value()
-class ListPastObjects(SnapshotOperation):
+class ListPastObjects(SnapshotOperation, frozen=True, kw_only=True):
     prefix: str = ""
     scope: str = "all"
     after: str = ""
 
 
-@value()
-class RollbackBucket(SnapshotOperation):
+class RollbackBucket(SnapshotOperation, frozen=True, kw_only=True):
     snapshot: str
     prefix: str = ""
     keeps_encryption: bool = False
 
 
-@value()
-class ForkBucket(SnapshotOperation):
+class ForkBucket(SnapshotOperation, frozen=True, kw_only=True):
     target: str
     snapshot: str | None = None
     keeps_encryption: bool = False
     allows_denied_readers: bool = False
 
 
-@value()
-class DeployWebsite(SnapshotOperation):
+class DeployWebsite(SnapshotOperation, frozen=True, kw_only=True):
     snapshot: str
 
 
-@value()
-class GetBucketTask(SnapshotOperation):
+class GetBucketTask(SnapshotOperation, frozen=True, kw_only=True):
     task_id: int
 
 
-@value()
-class CancelBucketTask(SnapshotOperation):
+class CancelBucketTask(SnapshotOperation, frozen=True, kw_only=True):
     task_id: int
 
 
-@value()
-class PutBucketHistory(SnapshotOperation):
+class PutBucketHistory(SnapshotOperation, frozen=True, kw_only=True):
     keep_s: int
 
 
-@value()
-class PutSnapshotSchedule(SnapshotOperation):
+class PutSnapshotSchedule(SnapshotOperation, frozen=True, kw_only=True):
     every_s: int
     keep: int = 0
 

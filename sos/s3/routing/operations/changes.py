@@ -8,7 +8,6 @@ import re
 from typing import Final
 
 from sos.base.limits import FEED_WAIT_S_MAX, LIST_KEYS_MAX
-from sos.base.values import value
 from sos.s3.documents.listener_records import check_wildcards, parse_event_types
 from sos.s3.documents.listing import ListParameters
 from sos.s3.errors import InvalidArgument
@@ -30,8 +29,7 @@ def _list_parameters(request: Request, prefix: str, limit: int) -> ListParameter
     return ListParameters(prefix=prefix, delimiter="", max_keys=limit, encodes_url=False)
 
 
-@value()
-class GetBucketChanges(ListOperation):
+class GetBucketChanges(ListOperation, frozen=True, kw_only=True):
     """``after`` is a cursor, "now", or None for the oldest event."""
 
     after: str | None
@@ -68,8 +66,7 @@ declare(
 )
 
 
-@value()
-class ListenBucketNotification(ListOperation):
+class ListenBucketNotification(ListOperation, frozen=True, kw_only=True):
     """MinIO's stream of events. ``ping_s`` is the longest time without a line.
 
     ``prefix`` and ``suffix`` may have wildcards. ``list.prefix`` ends before the first one.

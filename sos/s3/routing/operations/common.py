@@ -4,10 +4,11 @@ import re
 from collections.abc import Mapping
 from typing import Final, Self
 
+from msgspec import Struct
+
 from sos.base.limits import XML_CONFIG_BYTES_MAX
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.snapshot_names import is_alias
-from sos.base.values import value
 from sos.s3.access.buckets.acl import parse_acl
 from sos.s3.errors import InvalidArgument, InvalidRequest, NoSuchBucket
 from sos.s3.protocol.body_plan import BodyPlan, plan_document
@@ -17,8 +18,7 @@ from sos.s3.routing.declaration import Request
 _COUNT: Final = re.compile(r"\d{1,9}", re.ASCII)
 
 
-@value()
-class BucketOperation:
+class BucketOperation(Struct, frozen=True, kw_only=True):
     """An operation on a bucket or on something in it.
 
     ``expected_owner`` is ``x-amz-expected-bucket-owner``, which the handler checks.
@@ -33,15 +33,13 @@ class BucketOperation:
         return cls(bucket=request.bucket, expected_owner=request.expected_owner)
 
 
-@value()
-class ObjectOperation(BucketOperation):
+class ObjectOperation(BucketOperation, frozen=True, kw_only=True):
     """An operation on one object key."""
 
     key: str
 
 
-@value()
-class VersionOperation(ObjectOperation):
+class VersionOperation(ObjectOperation, frozen=True, kw_only=True):
     """An operation on one version. ``version_id`` is None for the current version."""
 
     version_id: str | None

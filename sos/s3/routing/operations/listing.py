@@ -3,7 +3,8 @@
 import re
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.model import UploadId
 from sos.s3.documents.listing import (
     ListParameters,
@@ -20,8 +21,7 @@ _BUCKET_PARAMETERS: Final = ("prefix", "continuation-token", "bucket-region", "m
 _KEY_PARAMETERS: Final = ("prefix", "delimiter", "encoding-type")
 
 
-@value()
-class ListBuckets:
+class ListBuckets(Struct, frozen=True, kw_only=True):
     """``shows_region`` is true if the request has any parameter: AWS then adds BucketRegion."""
 
     prefix: str
@@ -60,15 +60,13 @@ declare(
 )
 
 
-@value()
-class ListOperation(BucketOperation):
+class ListOperation(BucketOperation, frozen=True, kw_only=True):
     """A listing of the keys in a bucket."""
 
     list: ListParameters
 
 
-@value()
-class ListObjects(ListOperation):
+class ListObjects(ListOperation, frozen=True, kw_only=True):
     marker: str
 
 
@@ -95,8 +93,7 @@ declare(
 )
 
 
-@value()
-class ListObjectsV2(ListOperation):
+class ListObjectsV2(ListOperation, frozen=True, kw_only=True):
     """The handler verifies ``continuation_token`` with the cluster's token secret."""
 
     continuation_token: str | None
@@ -145,8 +142,7 @@ declare(
 )
 
 
-@value()
-class ListObjectVersions(ListOperation):
+class ListObjectVersions(ListOperation, frozen=True, kw_only=True):
     key_marker: str
     version_id_marker: str
     shows_metadata: bool = False
@@ -180,8 +176,7 @@ declare(
 )
 
 
-@value()
-class ListMultipartUploads(ListOperation):
+class ListMultipartUploads(ListOperation, frozen=True, kw_only=True):
     """``list.max_keys`` holds ``max-uploads``.
 
     If ``upload_marker`` is None, the page starts after all uploads of ``key_marker``.

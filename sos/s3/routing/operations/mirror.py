@@ -46,8 +46,9 @@ MessagePack arrays of ``sos/service/mirror/messages.py``.
 
 from typing import Final
 
+from msgspec import Struct
+
 from sos.base.limits import LIST_KEYS_MAX
-from sos.base.values import value
 from sos.catalog.schema.mirroring.mirror_leases import LEASE_S_MAX
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Resource, declare
 from sos.s3.routing.operations.bucket_snapshots import (
@@ -65,15 +66,13 @@ MIRROR_BUCKET: Final = "sos:mirrorbucket"
 SOS_ACTIONS: Final = (*SNAPSHOT_ACTIONS, MIRROR_BUCKET)
 
 
-@value()
-class ListMirrorBuckets:
+class ListMirrorBuckets(Struct, frozen=True, kw_only=True):
     """The handler authorizes each bucket."""
 
     names_skipped: bool = False  # A target of 0.6.0 cannot decode the longer answer.
 
 
-@value()
-class MirrorOperation(SnapshotOperation):
+class MirrorOperation(SnapshotOperation, frozen=True, kw_only=True):
     mirror: str = ""
     lineage: str = ""
     base: int = 0
@@ -81,40 +80,34 @@ class MirrorOperation(SnapshotOperation):
     target_level: int = 0
 
 
-@value()
-class OpenMirrorRound(MirrorOperation):
+class OpenMirrorRound(MirrorOperation, frozen=True, kw_only=True):
     wait_s: int = 0
     lease_s: int = LEASE_S_MAX
     only_describes: int = 0
 
 
-@value()
-class GetMirrorPage(MirrorOperation):
+class GetMirrorPage(MirrorOperation, frozen=True, kw_only=True):
     snapshot: int
     cursor: str = ""
     limit: int = LIST_KEYS_MAX
     bodies: int = 1
 
 
-@value()
-class GetMirrorBody(MirrorOperation):
+class GetMirrorBody(MirrorOperation, frozen=True, kw_only=True):
     snapshot: int
     object_key: str
     start: int = 0
 
 
-@value()
-class GetMirrorDigest(GetMirrorBody): ...
+class GetMirrorDigest(GetMirrorBody, frozen=True, kw_only=True): ...
 
 
-@value()
-class GetMirrorInventory(MirrorOperation):
+class GetMirrorInventory(MirrorOperation, frozen=True, kw_only=True):
     cursor: str = ""
     object_key: str = ""
 
 
-@value()
-class ReleaseMirror(MirrorOperation): ...
+class ReleaseMirror(MirrorOperation, frozen=True, kw_only=True): ...
 
 
 _ARGUMENTS: Final[Arguments] = {

@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from typing import Final
 
 from sos.base.limits import LIST_KEYS_MAX, PARTS_MAX, XML_BYTES_MAX
-from sos.base.values import value
 from sos.catalog.schema.fields import FULL_ALGORITHMS
 from sos.catalog.schema.model import (
     SOURCE_ALWAYS,
@@ -57,8 +56,7 @@ _DIGITS: Final = re.compile(r"\d{1,10}", re.ASCII)
 
 
 # --- CreateMultipartUpload ------------------------------------------------------------------------
-@value()
-class CreateMultipartUpload(ObjectOperation):
+class CreateMultipartUpload(ObjectOperation, frozen=True, kw_only=True):
     """``algorithm`` is None if the request names no checksum algorithm."""
 
     headers: StoredHeaders
@@ -132,8 +130,7 @@ declare(
 
 
 # --- UploadPart and UploadPartCopy ----------------------------------------------------------------
-@value()
-class UploadOperation(ObjectOperation):
+class UploadOperation(ObjectOperation, frozen=True, kw_only=True):
     """An operation on an upload that already exists. ``encryption`` must match the upload's."""
 
     upload: UploadId
@@ -161,8 +158,7 @@ def _parse_part_number(params: Mapping[str, str]) -> int:
     return number
 
 
-@value()
-class UploadPart(UploadOperation):
+class UploadPart(UploadOperation, frozen=True, kw_only=True):
     number: int
     body: BodyPlan
 
@@ -198,8 +194,7 @@ declare(
 )
 
 
-@value()
-class UploadPartCopy(UploadOperation):
+class UploadPartCopy(UploadOperation, frozen=True, kw_only=True):
     """``span`` is the byte range ``[start, stop)`` of the source, or None for all of it."""
 
     number: int
@@ -271,8 +266,7 @@ declare(
 
 
 # --- ListParts ------------------------------------------------------------------------------------
-@value()
-class ListParts(UploadOperation):
+class ListParts(UploadOperation, frozen=True, kw_only=True):
     """Lists the parts whose numbers are above ``after``."""
 
     after: int
@@ -321,8 +315,7 @@ declare(
 
 
 # --- CompleteMultipartUpload and AbortMultipartUpload ---------------------------------------------
-@value()
-class CompleteMultipartUpload(UploadOperation):
+class CompleteMultipartUpload(UploadOperation, frozen=True, kw_only=True):
     """``checksum``, ``composite`` and ``size_bytes`` are what the client expects of the object.
 
     Each is None if the client does not send it.
@@ -403,8 +396,7 @@ declare(
 )
 
 
-@value()
-class AbortMultipartUpload(UploadOperation):
+class AbortMultipartUpload(UploadOperation, frozen=True, kw_only=True):
     pass
 
 

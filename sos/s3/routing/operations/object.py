@@ -1,11 +1,11 @@
 """Operations that read, write, copy and delete objects. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import replace
 from typing import Final, Self
 
+from msgspec.structs import replace
+
 from sos.base.limits import XML_BYTES_MAX
-from sos.base.values import value
 from sos.catalog.schema.model import (
     ALWAYS,
     SOURCE_ALWAYS,
@@ -79,8 +79,7 @@ _OVERRIDES: Final = {
 
 
 # --- GetObject and HeadObject ---------------------------------------------------------------------
-@value()
-class ReadOperation(ObjectOperation):
+class ReadOperation(ObjectOperation, frozen=True, kw_only=True):
     """A GET or HEAD. ``overrides`` are the response headers to replace in a 200 or 206."""
 
     conditions: ReadConditions
@@ -118,8 +117,7 @@ def _parse_overrides(params: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
     return tuple(found)
 
 
-@value()
-class GetObject(ReadOperation):
+class GetObject(ReadOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -139,8 +137,7 @@ declare(
 )
 
 
-@value()
-class HeadObject(ReadOperation):
+class HeadObject(ReadOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -160,8 +157,7 @@ declare(
 )
 
 
-@value()
-class GetObjectAttributes(VersionOperation):
+class GetObjectAttributes(VersionOperation, frozen=True, kw_only=True):
     """``wanted`` names the attributes. ``after`` and ``max_parts`` select a page of parts."""
 
     wanted: frozenset[str]
@@ -202,8 +198,7 @@ declare(
 
 
 # --- PutObject, PostObject and CopyObject ---------------------------------------------------------
-@value()
-class PutObject(ObjectOperation):
+class PutObject(ObjectOperation, frozen=True, kw_only=True):
     headers: StoredHeaders
     condition: WriteCondition
     body: BodyPlan
@@ -280,8 +275,7 @@ declare(
 )
 
 
-@value()
-class PostObject(ObjectOperation):
+class PostObject(ObjectOperation, frozen=True, kw_only=True):
     """A browser form upload.
 
     The form carries its credentials and arguments in the body. The application therefore passes it
@@ -312,8 +306,7 @@ declare(
 )
 
 
-@value()
-class CopyObject(ObjectOperation):
+class CopyObject(ObjectOperation, frozen=True, kw_only=True):
     """A copy of an object.
 
     If ``headers`` or ``tags`` is None, the copy keeps those of the source. ``algorithm`` asks for
@@ -411,8 +404,7 @@ declare(
 
 
 # --- DeleteObject and DeleteObjects ---------------------------------------------------------------
-@value()
-class DeleteObject(ObjectOperation):
+class DeleteObject(ObjectOperation, frozen=True, kw_only=True):
     """``bypasses`` asks to bypass a retention in governance mode."""
 
     condition: WriteCondition
@@ -461,8 +453,7 @@ declare(
 )
 
 
-@value()
-class DeleteObjects(BucketOperation):
+class DeleteObjects(BucketOperation, frozen=True, kw_only=True):
     """A batch delete. Each key in the body is authorized like a DeleteObject."""
 
     body: BodyPlan

@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from sos.base.values import value
 from sos.s3.errors import InvalidArgument
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import VersionOperation, parse_count, parse_version_id
@@ -10,8 +9,7 @@ from sos.s3.routing.operations.common import VersionOperation, parse_count, pars
 _RESULTS_MAX: Final = 1000
 
 
-@value()
-class ListObjectAnnotations(VersionOperation):
+class ListObjectAnnotations(VersionOperation, frozen=True, kw_only=True):
     prefix: str
     max_results: int
 

@@ -1,14 +1,12 @@
 """Operations on the retention and the legal hold of an object. Pure."""
 
-from sos.base.values import value
 from sos.s3.documents.object_lock import BYPASS_HEADER, parse_bypass
 from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import VersionOperation, parse_version_id, plan_configuration
 
 
-@value()
-class GetObjectLock(VersionOperation):
+class GetObjectLock(VersionOperation, frozen=True, kw_only=True):
     """GetObjectRetention or GetObjectLegalHold, depending on ``selector``."""
 
     selector: str
@@ -52,8 +50,7 @@ declare(
 )
 
 
-@value()
-class PutObjectLock(VersionOperation):
+class PutObjectLock(VersionOperation, frozen=True, kw_only=True):
     """PutObjectRetention or PutObjectLegalHold, depending on ``selector``.
 
     ``bypasses`` asks to bypass a retention in governance mode.

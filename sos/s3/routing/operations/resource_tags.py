@@ -7,7 +7,6 @@ operations grant nothing, but a Deny of one applies.
 ``x-amz-account-id`` names the owner of the resource, so it is the ``expected_owner``.
 """
 
-from sos.base.values import value
 from sos.s3.documents.tagging import BUCKET_TAGS_MAX, check_tags
 from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.routing.addressing import ACCOUNT_HEADER
@@ -15,8 +14,7 @@ from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request,
 from sos.s3.routing.operations.common import BucketOperation, plan_configuration
 
 
-@value()
-class ListTagsForResource(BucketOperation):
+class ListTagsForResource(BucketOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -40,8 +38,7 @@ declare(
 )
 
 
-@value()
-class TagResource(BucketOperation):
+class TagResource(BucketOperation, frozen=True, kw_only=True):
     body: BodyPlan
 
 
@@ -67,8 +64,7 @@ declare(
 )
 
 
-@value()
-class UntagResource(BucketOperation):
+class UntagResource(BucketOperation, frozen=True, kw_only=True):
     tag_keys: frozenset[str]
 
 

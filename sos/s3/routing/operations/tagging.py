@@ -1,13 +1,11 @@
 """Operations on the tags of an object. Bucket tags are in ``bucket_config``. Pure."""
 
-from sos.base.values import value
 from sos.s3.protocol.body_plan import BodyPlan
 from sos.s3.routing.declaration import Declaration, KeyLevel, KeyScope, Request, Resource, declare
 from sos.s3.routing.operations.common import VersionOperation, parse_version_id, plan_configuration
 
 
-@value()
-class GetObjectTagging(VersionOperation):
+class GetObjectTagging(VersionOperation, frozen=True, kw_only=True):
     pass
 
 
@@ -27,8 +25,7 @@ declare(
 )
 
 
-@value()
-class PutObjectTagging(VersionOperation):
+class PutObjectTagging(VersionOperation, frozen=True, kw_only=True):
     body: BodyPlan
 
 
@@ -59,8 +56,7 @@ declare(
 )
 
 
-@value()
-class DeleteObjectTagging(VersionOperation):
+class DeleteObjectTagging(VersionOperation, frozen=True, kw_only=True):
     pass
 
 

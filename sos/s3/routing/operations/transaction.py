@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from typing import Final
 
 from sos.base.limits import MIB
-from sos.base.values import value
 from sos.catalog.schema.model import CopySourceCondition
 from sos.s3.access.buckets.acl import parse_acl
 from sos.s3.errors import (
@@ -32,8 +31,7 @@ _OBJECT_HEADERS: Final = (
 )
 
 
-@value()
-class Transaction(BucketOperation):
+class Transaction(BucketOperation, frozen=True, kw_only=True):
     """A transaction. Each operation in its body is authorized like the single operation.
 
     ``acl`` applies to every new object, and ``encryption`` to every put.
@@ -84,8 +82,7 @@ declare(
 )
 
 
-@value()
-class RenameObject(ObjectOperation):
+class RenameObject(ObjectOperation, frozen=True, kw_only=True):
     """A move of ``source`` to ``key``. It is authorized like a copy and a delete.
 
     ``source`` is one of the header's ``readings``, of which the first is the literal one.

@@ -6,8 +6,9 @@ Digests are computed before the measurement, and a download is compared as it ar
 import hashlib
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.limits import MIB
 from sos.tools.checkers.bench.plan import LARGE_BYTES
@@ -39,8 +40,7 @@ class WrongResponse(Exception):
     """The store reported success, but its response contradicts what was written."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Body:
+class Body(Struct, frozen=True, kw_only=True):
     """An object's content. ``payload`` is its ``x-amz-content-sha256`` header."""
 
     data: memoryview

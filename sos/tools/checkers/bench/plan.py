@@ -1,10 +1,11 @@
 """The stores and loads of a benchmark run."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import StrEnum
 from itertools import product
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.limits import KIB, MIB
 from sos.tools.checkers.prove.client import Credentials
@@ -23,8 +24,7 @@ class Operation(StrEnum):
     PUT = "put"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Store:
+class Store(Struct, frozen=True, kw_only=True):
     """An S3 store. The connections of a load are spread evenly over its endpoints."""
 
     name: str
@@ -32,8 +32,7 @@ class Store:
     credentials: Credentials
 
 
-@dataclass(frozen=True, slots=True)
-class Load:
+class Load(Struct, frozen=True):
     """One row of the report. Each connection sends its next request when it has a response."""
 
     operation: Operation
@@ -67,8 +66,7 @@ STANDARD_LOADS: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class Plan(Struct, frozen=True, kw_only=True):
     """In each round, every store runs every load for ``duration_s``."""
 
     stores: tuple[Store, ...]

@@ -1,18 +1,17 @@
 """Summarizes the samples of a run as medians and ratios."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from statistics import median
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from sos.tools.checkers.bench.plan import Load, Plan
 from sos.tools.checkers.bench.workload import Sample
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Turn:
+class Turn(Struct, frozen=True, kw_only=True):
     """One store's turn at one load. ``cpu_s`` is the CPU time of each monitored store meanwhile."""
 
     store: str
@@ -21,8 +20,7 @@ class Turn:
     cpu_s: Mapping[str, float]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Result:
+class Result(Struct, frozen=True, kw_only=True):
     """One store's figures for one load. Each is the median over the rounds, except for counts.
 
     ``ratio`` compares the rate with the first store's rate in the same round. The last two fields
@@ -41,14 +39,13 @@ class Result:
     other_stores_cores: float | None
 
 
-@dataclass(slots=True)
-class Report:
+class Report(Struct):
     """The results of a run. A store in ``excluded`` maps to the reason, and has no figures."""
 
     plan: Plan
-    turns: list[Turn] = field(default_factory=list)
-    excluded: dict[str, str] = field(default_factory=dict)
-    leftovers: list[str] = field(default_factory=list)
+    turns: list[Turn] = []
+    excluded: dict[str, str] = {}
+    leftovers: list[str] = []
     is_complete: bool = False
 
     def results(self, load: Load) -> dict[str, Result]:

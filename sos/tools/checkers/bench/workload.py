@@ -4,9 +4,10 @@ import asyncio
 import secrets
 import time
 from collections.abc import Awaitable, Iterator, Sequence
-from dataclasses import dataclass
 from itertools import count, cycle
 from typing import Final
+
+from msgspec import Struct
 
 from sos.tools.checkers.bench.bucket import Bucket, run_all, stored_key
 from sos.tools.checkers.bench.client import Body, Client, RequestFailed, WrongResponse
@@ -26,8 +27,7 @@ _FAILURE_PAUSE_S: Final = 0.05
 _DRAIN_S: Final = 5.0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Sample:
+class Sample(Struct, frozen=True, kw_only=True):
     """One measurement. ``requests`` and the latencies cover only the successful requests."""
 
     requests: int

@@ -10,11 +10,12 @@ import hmac
 import ssl
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from functools import lru_cache
 from math import inf
 from typing import cast
 from urllib.parse import quote
+
+from msgspec import Struct
 
 EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 UNSIGNED = "UNSIGNED-PAYLOAD"
@@ -36,16 +37,14 @@ class InvalidResponse(ConnectionLost):
     """The response was not valid HTTP."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Credentials:
+class Credentials(Struct, frozen=True, kw_only=True):
     access_key: str
     secret_key: str
     region: str = "us-east-1"
     session_token: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HttpResponse:
+class HttpResponse(Struct, frozen=True, kw_only=True):
     """A response. With ``keep_body=False``, ``body`` is empty and only ``body_bytes`` is set."""
 
     status: int

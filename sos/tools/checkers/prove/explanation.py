@@ -1,7 +1,8 @@
 """Explains a violation: the operations, their responses, and the responses that were allowed."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from sos.tools.checkers.prove.history import ANY, NONE, READS, UNMET, UNSEEN, Kind, Op
 from sos.tools.checkers.prove.minimize import ExpectedResult
@@ -32,8 +33,7 @@ _ANSWERS = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Line:
+class Line(Struct, frozen=True, kw_only=True):
     """One operation. Times are seconds since the first call. ``stop`` is None if unanswered."""
 
     start: float
@@ -46,8 +46,7 @@ class Line:
     is_read: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Explanation:
+class Explanation(Struct, frozen=True, kw_only=True):
     """A violation in words: a short summary, and the operations in call order."""
 
     summary: str

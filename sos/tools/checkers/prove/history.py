@@ -1,8 +1,9 @@
 """The operations of a history: one record per HTTP attempt. Pure."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from enum import Enum
+
+from msgspec import Struct
 
 ANY = "*"  # If-Match: *
 NONE = "none"  # If-None-Match: *
@@ -29,8 +30,7 @@ READS = frozenset({Kind.GET, Kind.HEAD, Kind.LIST, Kind.PARTS})
 WRITES = frozenset(Kind) - READS
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Op:
+class Op(Struct, frozen=True, kw_only=True):
     """One attempt of an operation.
 
     If ``returned`` is None, the outcome is unknown: the operation may take effect at any time after

@@ -6,9 +6,11 @@ any position or timestamp that the server reports.
 
 from collections import deque
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from itertools import product
 from math import prod
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import ANY, NONE, READS, UNMET, UNSEEN, Kind, Op, groups
 from sos.tools.checkers.prove.model import (
@@ -26,8 +28,7 @@ _STARTS_MAX = 500
 _SOME = "\0an unobserved value"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CheckResult:
+class CheckResult(Struct, frozen=True, kw_only=True):
     """The result of a check.
 
     Each violation is a group with the operation that no linearization explains. An ``undecided``
@@ -149,8 +150,7 @@ def steps_for(op: Op, index: Mapping[str, int]) -> tuple[Step, ...]:
     return tuple(step_for(replace(op, value=value), index) for value in op.choices)
 
 
-@dataclass(slots=True)
-class _Search:
+class _Search(Struct):
     """Processes calls and returns in time order, keeping every configuration that is possible.
 
     A configuration is (state, bit set of linearized pending operations, bit set of used operations
@@ -165,11 +165,11 @@ class _Search:
     ops: list[Op]
     registers: list[str]
     expansions_max: int
-    pure: dict[int, int] = field(default_factory=dict)
-    certain: dict[int, int] = field(default_factory=dict)
-    unknown: dict[int, int] = field(default_factory=dict)
-    steps: list[tuple[Step, ...]] = field(default_factory=list)
-    twins: list[str] = field(default_factory=list)  # interchangeable operations share a name
+    pure: dict[int, int] = {}
+    certain: dict[int, int] = {}
+    unknown: dict[int, int] = {}
+    steps: list[tuple[Step, ...]] = []
+    twins: list[str] = []  # interchangeable operations share a name
 
     def run(self, starts: list[State]) -> Op | None:
         """Return the first operation that no order explains, or None. Raises: Undecided."""

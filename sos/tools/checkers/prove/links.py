@@ -11,8 +11,10 @@ import contextlib
 import socket
 import struct
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct, field
 
 _CHUNK: Final = 256 * 1024
 
@@ -78,8 +80,7 @@ class _Valve:
             await asyncio.sleep(pause_s)
 
 
-@dataclass(slots=True)
-class LinkProxy:
+class LinkProxy(Struct):
     """Forwards a port to ``target_port`` on loopback. ``onward`` is from dialer to target."""
 
     target_port: int
@@ -87,8 +88,8 @@ class LinkProxy:
     onward: _Valve = field(default_factory=_Valve)
     back: _Valve = field(default_factory=_Valve)
     _server: asyncio.Server | None = None
-    _open: set[asyncio.StreamWriter] = field(default_factory=set)
-    _tasks: set[asyncio.Task[None]] = field(default_factory=set)
+    _open: set[asyncio.StreamWriter] = set()
+    _tasks: set[asyncio.Task[None]] = set()
     _is_closed: bool = False
 
     async def start(self) -> None:
@@ -182,15 +183,14 @@ class LinkProxy:
             self._drop(writer)
 
 
-@dataclass(slots=True, kw_only=True)
-class Links:
+class Links(Struct, kw_only=True):
     """All directed links of a cluster, keyed by (source, target, "raft" or "blob").
 
     Faults are independent: they may overlap, and healing one twice is harmless.
     """
 
-    proxies: dict[tuple[str, str, str], LinkProxy] = field(default_factory=dict)
-    _faults: list[LinkFault] = field(default_factory=list)
+    proxies: dict[tuple[str, str, str], LinkProxy] = {}
+    _faults: list[LinkFault] = []
 
     async def add(self, source: str, target: str, service: str, target_port: int) -> int:
         """Start a proxy, and return the port that ``source`` dials for ``target``'s ``service``."""

@@ -11,9 +11,11 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.host.process.child import child_command
 from sos.host.process.running import is_alive, signal_tree
@@ -34,8 +36,7 @@ class NodeNotReady(Exception):
     """A node did not reach the expected state before the deadline."""
 
 
-@dataclass(kw_only=True)
-class LocalNode:
+class LocalNode(Struct, kw_only=True):
     """One node's ports, files and process."""
 
     name: str
@@ -44,7 +45,7 @@ class LocalNode:
     s3_port: int
     admin_port: int
     process: subprocess.Popen[bytes] | None = None
-    environment: dict[str, str] = field(default_factory=dict)
+    environment: dict[str, str] = {}
     has_small_disk: bool = False
 
     @property

@@ -1,9 +1,11 @@
 """Shrinks a violation to a short history, and computes the responses that were allowed."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
 from itertools import combinations, islice, product
 from math import comb
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import NONE, READS, Kind, Op
 from sos.tools.checkers.prove.linearizability import Undecided, find_culprit, noticed_values
@@ -18,8 +20,7 @@ _UNCONDITIONAL = {Kind.CONDITIONAL_PUT: Kind.PUT, Kind.CONDITIONAL_DELETE: Kind.
 ExpectedResult = str | dict[str, str] | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Violation:
+class Violation(Struct, frozen=True, kw_only=True):
     """Operations, in call order, that no linearization explains.
 
     ``right`` lists the responses that ``culprit`` could correctly have received.

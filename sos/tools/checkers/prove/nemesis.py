@@ -8,7 +8,8 @@ import signal
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from sos.tools.checkers.prove import disk
 from sos.tools.checkers.prove.links import LinkFault

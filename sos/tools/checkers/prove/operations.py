@@ -1,7 +1,8 @@
 """The workloads. Each stresses one guarantee on a few keys, to expose as many bugs as possible."""
 
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from sos.tools.checkers.prove.history import NONE
 from sos.tools.checkers.prove.recording import Cell, Upload
@@ -11,8 +12,7 @@ _UPLOADS_MAX = 4  # concurrent uploads per key
 _PART_BYTES_MIN = 5 * 1024 * 1024  # S3's minimum for every part but the last
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Workload:
+class Workload(Struct, frozen=True, kw_only=True):
     """A workload. ``step`` performs one client's next action.
 
     The clients share a cell, which is a group of ``keys`` keys. A cell is retired after ``ops_max``

@@ -7,8 +7,10 @@ kinds are checked without it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
 from enum import Enum
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import (
     NONE,
@@ -45,8 +47,7 @@ class Property(Enum):
     LIST_AT_ONCE = "list-at-once"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PropertyText:
+class PropertyText(Struct, frozen=True, kw_only=True):
     """The texts that describe a property. ``failure`` describes its violation."""
 
     title: str

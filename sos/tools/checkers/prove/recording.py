@@ -10,7 +10,9 @@ import hashlib
 import random
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import ANY, NONE, READS, UNSEEN, WRITES, Kind, Op, values_of
 from sos.tools.checkers.prove.model import REFUSALS
@@ -22,8 +24,7 @@ _HEADER = "{} of a test by `sos prove`\n"
 _BYTES_MIN = 200  # so that half of a body still identifies its write
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Flaw:
+class Flaw(Struct, frozen=True, kw_only=True):
     """A response that is wrong on its own, whatever the other responses are."""
 
     op: Op
@@ -273,15 +274,14 @@ def value_name(op_id: int) -> str:
     return f"w{op_id}"
 
 
-@dataclass(slots=True, kw_only=True)
-class Upload:
+class Upload(Struct, kw_only=True):
     """The clients' view of one multipart upload."""
 
     id: str
     name: str  # the upload's register in the model
     key: str
-    bodies: dict[str, bytes] = field(default_factory=dict)  # part bodies by ETag
-    newest: dict[int, str] = field(default_factory=dict)  # ETag by part number
+    bodies: dict[str, bytes] = {}  # part bodies by ETag
+    newest: dict[int, str] = {}  # ETag by part number
     is_closing: bool = False
 
     def whole(self, parts: Mapping[int, str]) -> bytes:

@@ -6,9 +6,10 @@ import secrets
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
+
+from msgspec import Struct
 
 from sos.tools.checkers.prove.cleanup import clean, remove_buckets
 from sos.tools.checkers.prove.client import Credentials
@@ -42,8 +43,7 @@ class _NoUsableEndpoint(Exception):
     """No endpoint is usable. The message says why."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class Plan(Struct, frozen=True, kw_only=True):
     """The settings of a run. ``bucket`` is an existing empty bucket, or "" to create one."""
 
     endpoints: tuple[Endpoint, ...]
@@ -69,8 +69,7 @@ class Plan:
     is_enough_evidence: Callable[[Evidence], bool] = lambda _: False  # ends the run early
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class Report(Struct, frozen=True, kw_only=True):
     """The results of a run, and the amount of work behind them."""
 
     rulings: list[PropertyResult]
@@ -82,7 +81,7 @@ class Report:
     keys: int
     undecided: int
     notes: tuple[str, ...] = ()
-    faults: dict[str, int] = field(default_factory=dict)
+    faults: dict[str, int] = {}
     doubts: tuple[str, ...] = ()  # the reasons why the run tested less than it should have
     extras: frozenset[Property] = EXTRAS
     extensions: tuple[ExtensionResult, ...] = ()

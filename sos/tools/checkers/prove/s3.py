@@ -9,9 +9,10 @@ import socket
 import ssl
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
-from dataclasses import dataclass, field
 from enum import Enum
 from urllib.parse import quote, urlsplit
+
+from msgspec import Struct
 
 from sos.tools.checkers.prove.client import (
     Connection,
@@ -44,16 +45,14 @@ class OutcomeKind(Enum):
     UNKNOWN = "unknown"  # it may have taken effect, or may do so later
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Entry:
+class Entry(Struct, frozen=True, kw_only=True):
     """One row of a LIST or of ListParts."""
 
     etag: str
     size: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Outcome:
+class Outcome(Struct, frozen=True, kw_only=True):
     """The interpreted response to one request.
 
     A definite outcome has a ``result``: "ok", or "404", "412" or "400" if the state did not allow
@@ -67,7 +66,7 @@ class Outcome:
     body: bytes = b""
     size: int = 0
     text: str = ""
-    entries: dict[str, Entry] = field(default_factory=dict)
+    entries: dict[str, Entry] = {}
     repeated: tuple[str, ...] = ()  # keys that were listed more than once
     is_truncated: bool = False  # another page follows
     next_token: str = ""
@@ -84,8 +83,7 @@ class Outcome:
         return self.fate is OutcomeKind.DEFINITE and self.result == "ok"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Endpoint:
+class Endpoint(Struct, frozen=True, kw_only=True):
     """The address of a store. ``name`` is the address as the user gave it.
 
     ``refuses_by_503`` means that the store guarantees that a write answered with 503 had no effect.

@@ -4,8 +4,9 @@
 election. Such writes take effect roughly in call order, so trying that order first is fast.
 """
 
-from dataclasses import replace
 from math import inf
+
+from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import READS, UNSEEN, Op
 from sos.tools.checkers.prove.linearizability import noticed_values, steps_for

@@ -2,8 +2,10 @@
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
 from enum import Enum
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import NONE, WRITES, Kind, Op, groups
 from sos.tools.checkers.prove.linearizability import Undecided, find_culprit
@@ -71,8 +73,7 @@ class Verdict(Enum):
     INCONCLUSIVE = "inconclusive"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
+class Finding(Struct, frozen=True, kw_only=True):
     """The evidence against a property.
 
     ``note`` is set if the culprit's response is wrong on its own. ``history`` is the group in which
@@ -84,8 +85,7 @@ class Finding:
     history: list[Op] | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PropertyResult:
+class PropertyResult(Struct, frozen=True, kw_only=True):
     """The verdict on one property.
 
     ``answers`` counts the checked responses, and ``times`` the histories that violate the property.
@@ -99,8 +99,7 @@ class PropertyResult:
     finding: Finding | None = None
 
 
-@dataclass(slots=True)
-class HistoryChecker:
+class HistoryChecker(Struct):
     """Checks finished cells. Call ``take`` and ``rule`` in a thread: they may take seconds."""
 
     answers: Counter[Property] = field(default_factory=Counter)  # responses that are evidence
@@ -110,17 +109,15 @@ class HistoryChecker:
     keys: int = 0
     operations: int = 0
     undecided: int = 0
-    unread: set[tuple[Property, str]] = field(default_factory=set)  # keys without a final read
+    unread: set[tuple[Property, str]] = set()  # keys without a final read
     joined: int = 0  # uploads with several parts whose object was read
     unexplained: int = 0  # groups that are not linearizable
     unexamined: int = 0  # such groups that showed a new violation, but were not analyzed
-    _undecided_properties: set[Property] = field(
-        default_factory=set
-    )  # properties with an undecided group
-    _direct: list[tuple[Property, Finding]] = field(default_factory=list)
-    _suspects: list[list[Op]] = field(default_factory=list)
-    _mixed: list[list[Op]] = field(default_factory=list)  # groups that violate only extras
-    _found: list[tuple[Property, Finding]] = field(default_factory=list)
+    _undecided_properties: set[Property] = set()  # properties with an undecided group
+    _direct: list[tuple[Property, Finding]] = []
+    _suspects: list[list[Op]] = []
+    _mixed: list[list[Op]] = []  # groups that violate only extras
+    _found: list[tuple[Property, Finding]] = []
 
     def take(self, cell: Cell) -> None:
         """Check the history of ``cell``."""

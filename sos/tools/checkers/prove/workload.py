@@ -5,8 +5,10 @@ import random
 import time
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
 from functools import partial
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import NONE, UNMET, WRITES, Kind, Op, part_name
 from sos.tools.checkers.prove.properties import contradicts_writes
@@ -33,8 +35,7 @@ class RequestRateLimiter:
             await asyncio.sleep(self._next - now)
 
 
-@dataclass(slots=True)
-class Tally:
+class Tally(Struct):
     """Counts the attempts of all clients, and their outcomes."""
 
     requests: int = 0
@@ -43,7 +44,7 @@ class Tally:
     # Keyed by operation, kind of condition and outcome
     fates: Counter[tuple[Kind, str, OutcomeKind]] = field(default_factory=Counter)
     reasons: Counter[tuple[Kind, str, str]] = field(default_factory=Counter)
-    troubles: dict[str, Counter[str]] = field(default_factory=dict)  # failure reasons by endpoint
+    troubles: dict[str, Counter[str]] = {}  # failure reasons by endpoint
 
 
 class Client:

@@ -6,9 +6,10 @@ import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct
 
 from sos.base.errors import (
     DAMAGE_NOTE_NAME,
@@ -57,14 +58,13 @@ class NotVerifiable(SosError):
     """The directory cannot be verified, for example because a node is running on it."""
 
 
-@dataclass(slots=True, kw_only=True)
-class VerifyReport:
+class VerifyReport(Struct, kw_only=True):
     """The result of a verification. ``facts`` holds indexes and counts as JSON values."""
 
     node: str = ""
     epoch: int = 0
-    findings: list[Finding] = field(default_factory=list)
-    facts: dict[str, Any] = field(default_factory=dict)
+    findings: list[Finding] = []
+    facts: dict[str, Any] = {}
 
     @property
     def is_clean(self) -> bool:

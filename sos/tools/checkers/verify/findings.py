@@ -1,15 +1,14 @@
 """The findings and progress reports of a verification. Pure."""
 
-from dataclasses import dataclass
 from typing import Any, Final
 
+from msgspec import Struct
 from msgspec.structs import asdict
 
 FINDINGS_MAX: Final = 1000  # per part, because a failed disk would list every blob
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
+class Finding(Struct, frozen=True, kw_only=True):
     """One finding. ``is_damage`` means that data is lost or altered; otherwise it is a note."""
 
     part: str  # identity, journal, catalog, blobs
@@ -26,8 +25,7 @@ class Finding:
         return f"{kind}: {self.part}: {self.where + ': ' if self.where else ''}{self.what}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Progress:
+class Progress(Struct, frozen=True, kw_only=True):
     """The progress within one part. ``total`` is 0 while it is unknown."""
 
     part: str

@@ -7,14 +7,16 @@ changed rows and the missing bodies, confirms the hold and the lock, and writes 
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, closing
-from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
+
+from msgspec import Struct
 
 from sos import __version__
 from sos.admin.client import AdminRefused, AdminUnreachable
 from sos.base import failpoints
 from sos.base.features import LEVEL_LARGE_STORES
+from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import SystemClock
 from sos.blob.rate_limit import average_throttle
 from sos.catalog.schema import keys, records
@@ -45,18 +47,18 @@ _NOT_FOUND: Final = 404
 _NO_SPACE: Final = 507
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupRequest:
+class BackupRequest(Struct, frozen=True, kw_only=True):
     """What to back up, and how."""
 
     admins: Sequence[Address]
-    root_secret: str = field(repr=False)
-    passphrase: str | None = field(repr=False)
+    root_secret: str
+    passphrase: str | None
     bytes_s: int = 0  # 0 means no limit.
 
+    __repr__ = repr_without("root_secret", "passphrase")
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupResult:
+
+class BackupResult(Struct, frozen=True, kw_only=True):
     """A backup whose manifest is written."""
 
     manifest: Manifest

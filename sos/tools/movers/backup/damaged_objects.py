@@ -7,8 +7,9 @@ results and all intermediate sets are in a temporary database, since everything 
 import json
 import sqlite3
 from collections.abc import AsyncIterator, Iterator
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.catalog.schema import keys, records, upload_records
@@ -41,8 +42,7 @@ _SCHEMA: Final = """
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DamagedObject:
+class DamagedObject(Struct, frozen=True, kw_only=True):
     """A version that cannot be restored from ``backups``."""
 
     bucket: str

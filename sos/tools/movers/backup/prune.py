@@ -18,10 +18,11 @@ have chosen are left alone.
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base import failpoints
 from sos.base.text.units import format_bytes
@@ -44,17 +45,16 @@ _BATCH_COPY_BYTES: Final = 8 * PACK_BYTES  # The extra space that rewriting pack
 _PIECE_OVERHEAD_BYTES: Final = 48  # Roughly a piece's seal and its entry in the trailer.
 
 
-@dataclass(slots=True, kw_only=True)
-class PruneSummary:
+class PruneSummary(Struct, kw_only=True):
     """What a prune did, or what a dry run would do."""
 
-    kept: list[str] = field(default_factory=list)
-    removed: list[str] = field(default_factory=list)
+    kept: list[str] = []
+    removed: list[str] = []
     deleted_files: int = 0  # Packs, files of rows, and temporary files.
     rewritten_packs: int = 0
     freed_bytes: int = 0
     retained_bytes: int = 0  # Deleted, but a versioned bucket keeps them as old versions.
-    warnings: list[str] = field(default_factory=list)
+    warnings: list[str] = []
 
 
 async def prune_backups(

@@ -1,15 +1,15 @@
 """Decides which backups a prune keeps. Pure."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 _DAY_MS: Final = 86_400_000
 _GAP_DAYS_MAX: Final = 90  # A longer pause between two backups may be a clock that jumped ahead.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Retention:
+class Retention(Struct, frozen=True, kw_only=True):
     """Keep the ``last`` backups, and the last backup of each of ``daily`` days that have one.
 
     Days are in UTC. The current time plays no part, so a pause in backups removes none. The order

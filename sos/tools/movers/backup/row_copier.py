@@ -3,9 +3,10 @@
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
 from operator import itemgetter
 from typing import Final
+
+from msgspec import Struct
 
 from sos.blob.rate_limit import Throttle
 from sos.catalog.schema.tables import MASTER_KEYS
@@ -21,8 +22,7 @@ _KEY: Final = itemgetter(0)
 _MASTER_KEYS_ROW: Final = MASTER_KEYS.row_key(None)
 
 
-@dataclass(slots=True)
-class CopiedRows:
+class CopiedRows(Struct):
     """The runs of a new backup, and the totals of its rows."""
 
     runs: tuple[Run, ...]

@@ -7,11 +7,12 @@ of a body's pieces then combine to the CRC that its catalog row must have.
 import sqlite3
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.catalog.schema import keys, records
@@ -40,14 +41,13 @@ _SCHEMA: Final = """
 """
 
 
-@dataclass(slots=True, kw_only=True)
-class Verification:
+class Verification(Struct, kw_only=True):
     """The findings. ``objects`` and ``damaged_files`` work only inside ``verify_backups``."""
 
     backups: list[str]
     objects: DamagedObjects
     database: sqlite3.Connection
-    damaged_backups: dict[str, str] = field(default_factory=dict)  # The cause, by backup id.
+    damaged_backups: dict[str, str] = {}  # The cause, by backup id.
     read_bytes: int = 0
     is_recorded: bool = True  # False if the damage could not be noted for the next backup.
 

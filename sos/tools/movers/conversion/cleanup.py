@@ -15,9 +15,11 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import SosError, StartRefused
@@ -59,16 +61,14 @@ _CONTINUE: Final = "Remove the cause, and run the cleanup again to continue"
 _NOT_REMOVABLE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENOTEMPTY, errno.EBUSY)
 
 
-@dataclass(slots=True, kw_only=True)
-class Totals:
+class Totals(Struct, kw_only=True):
     deleted_count: int = 0
     deleted_bytes: int = 0
     kept_count: int = 0
-    absent_drives: dict[str, str] = field(default_factory=dict)  # Why each path is absent.
+    absent_drives: dict[str, str] = {}  # Why each path is absent.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConvertedStore:
+class ConvertedStore(Struct, frozen=True, kw_only=True):
     volumes: list[str]  # The store's drives that record a finished conversion.
     cluster_id: str
     running: RunningStore | None

@@ -7,9 +7,10 @@ import signal
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing
-from dataclasses import replace
 from functools import partial
 from typing import Final
+
+from msgspec.structs import replace
 
 from sos.admin.fallback_server import CONVERTING, FallbackServer
 from sos.admin.operations.public import STATUS_PATH

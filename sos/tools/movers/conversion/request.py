@@ -5,32 +5,35 @@ import shlex
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 from sos.base.reporting.log_text import printable
 from sos.base.reporting.priorities import with_priority
+from sos.base.text.redaction import repr_without
 from sos.config.drive_paths import STORE_NAME
 from sos.tools.transfer.meter import Meter
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class Request(Struct, frozen=True, kw_only=True):
     """The drives and options of one command. All paths are absolute."""
 
     volumes: tuple[str, ...]  # The drives that hold the store.
     sources: tuple[str, ...]  # MinIO's drives, which are the same without --convert-from.
     root_user: str
-    kms_key: str = field(repr=False)
+    kms_key: str
     # The display runs in a thread, so no process can be forked while it is open.
     progress: Callable[[], AbstractContextManager[Meter]]
-    root_login: str = field(default="", repr=False)  # USER:PASSWORD, which decrypts old files.
+    root_login: str = ""  # USER:PASSWORD, which decrypts old files.
     # The MINIO_* variables that are set, also in the environment file, named without that prefix.
-    minio_variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    minio_variables: Mapping[str, str] = {}
     # The keys of MinIO's stored configuration that the store applies, named like those variables.
-    carried_settings: Mapping[str, str] = field(default_factory=dict, repr=False)
+    carried_settings: Mapping[str, str] = {}
     accept_loss: bool = False
     accept_lost_settings: bool = False
     ignore_minio_writes: bool = False
+
+    __repr__ = repr_without("kms_key", "root_login", "minio_variables", "carried_settings")
 
     @property
     def stores(self) -> list[str]:

@@ -11,8 +11,9 @@ import shutil
 import statistics
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.limits import INLINE_BYTES_MAX, KIB, MIB, OBJECT_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX
 from sos.catalog.placement import PLACEMENT_GROUPS, Placement
@@ -33,8 +34,7 @@ _BLOCK_BYTES: Final = 4 * KIB
 _EMPTY_STORE_BYTES: Final = 4 * MIB  # The folders of blobs, and the catalog's spare pages.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DiskNeed:
+class DiskNeed(Struct, frozen=True, kw_only=True):
     """What the rest of the copy needs on a file system. ``path`` is the first store on it."""
 
     path: str

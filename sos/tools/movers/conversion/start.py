@@ -4,10 +4,12 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME, create_inner_store
@@ -37,8 +39,7 @@ class Action(StrEnum):
     SERVE = "serve"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Route:
+class Route(Struct, frozen=True, kw_only=True):
     """Where the store is, and what a start must do before it serves."""
 
     action: Action

@@ -4,16 +4,16 @@ import os
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import field
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec import Struct, field
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.base.limits import MIB
-from sos.base.values import value
+from sos.base.text.redaction import repr_without
 from sos.config.drive_paths import (
     CONVERSION_LOSSES,
     CONVERSION_NAME,
@@ -48,13 +48,12 @@ Do not delete MinIO's folders by hand: they may hold the only copy of a file.
 """.encode()
 
 
-@value()
-class Record:
+class Record(Struct, frozen=True, kw_only=True):
     """MinIO's volume as SOS last read it. Each drive has a copy: see ``newest_record``."""
 
     revision: int = 0
     activity_ns: tuple[int, ...] = ()  # ``last_activity_ns`` of each drive
-    digests: dict[str, int] = field(default_factory=dict)  # See ``review.Digests``.
+    digests: dict[str, int] = {}  # See ``review.Digests``.
     folders: tuple[str, ...] = ()  # Each folder that has ever been a bucket of MinIO.
     is_all_carried: bool = False  # The conversion lost nothing, and MinIO has added nothing since.
     has_cleanup_begun: bool = False  # If so, the store may hold the only copy of an object.
@@ -62,7 +61,9 @@ class Record:
     # identities, or "" if there was none. It is None in a record of 0.8.0.
     authority: str | None = None
     # See ``Request.carried_settings``.
-    settings: dict[str, str] = field(default_factory=dict, repr=False)
+    settings: dict[str, str] = {}
+
+    __repr__ = repr_without("settings")
 
     def has_seen(self, activity_ns: Iterable[int]) -> bool:
         """Whether this record has all these activity times, so MinIO has not run since.
@@ -72,8 +73,7 @@ class Record:
         return set(activity_ns) <= {0, *self.activity_ns}
 
 
-@value()
-class DriveState:
+class DriveState(Struct, frozen=True, kw_only=True):
     """What one drive's files show. The defaults describe an empty or unreadable drive."""
 
     has_own_store: bool = False  # The path itself is a data directory.

@@ -2,8 +2,10 @@
 
 import asyncio
 from contextlib import closing
-from dataclasses import dataclass, replace
 from typing import Final, Protocol, assert_never
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE, Pause, Resumption
 from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBucket, NewQuota
@@ -69,8 +71,7 @@ _OBSTACLES: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Job:
+class Job(Struct, frozen=True, kw_only=True):
     """What the imports of all buckets share. ``owner`` is a canonical id, or "" for root."""
 
     source: SourceStore

@@ -4,7 +4,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from sos.base.values import value
+from msgspec import Struct
+
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
 
 OBJECT_ACLS: Final = "object_acls"
@@ -17,8 +18,7 @@ REPLACEABLE: Final = (
 )
 
 
-@value()
-class Options:
+class Options(Struct, frozen=True, kw_only=True):
     """The flags of `sos import`. Without ``buckets``, all buckets of the source are imported."""
 
     buckets: tuple[str, ...] = ()

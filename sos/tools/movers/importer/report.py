@@ -4,9 +4,10 @@ import json
 import tempfile
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from sos.base.errors import SosError
 from sos.base.text.units import format_count
@@ -54,8 +55,7 @@ class Problem(NamedTuple):
         return self.bucket + key + version
 
 
-@dataclass(slots=True, kw_only=True)
-class Counts:
+class Counts(Struct, kw_only=True):
     """What happened to the versions of one bucket, or would happen in a dry run."""
 
     copied: int = 0  # Includes delete markers.
@@ -69,8 +69,7 @@ class Counts:
     verified_by_second_read: int = 0
 
 
-@dataclass(slots=True, kw_only=True)
-class ComparisonCounts:
+class ComparisonCounts(Struct, kw_only=True):
     """The result of comparing one bucket."""
 
     source_versions: int = 0  # The sum of the next five counts.
@@ -84,8 +83,7 @@ class ComparisonCounts:
     compared_bytes: int = 0
 
 
-@dataclass(slots=True, kw_only=True)
-class IdentityCounts:
+class IdentityCounts(Struct, kw_only=True):
     """What happened to MinIO's entries of one kind, or would happen in a dry run."""
 
     created: int = 0

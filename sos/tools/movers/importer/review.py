@@ -1,6 +1,6 @@
 """Decides, before the first write, what an import may do to a bucket. Changes nothing."""
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
@@ -18,8 +18,7 @@ from sos.tools.transfer.ingest_client import IngestClient
 from sos.tools.transfer.protection_writer import ProtectionWriter
 
 
-@dataclass(frozen=True, slots=True)
-class Review:
+class Review(Struct, frozen=True):
     """Serves a real run, a dry run and a verification alike. The methods raise SosError.
 
     ``inventory`` has both listings. ``before`` is the bucket as the run found it, if it existed.

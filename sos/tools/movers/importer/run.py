@@ -5,7 +5,8 @@ import shlex
 import sqlite3
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from sos.admin.client import AdminUnreachable, Answer, perform
 from sos.admin.messages import JsonObject

@@ -8,15 +8,16 @@ history, so it resumes without any state of its own.
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import replace
 from http import HTTPStatus
 from itertools import chain
 from pathlib import Path
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.base.errors import StartRefused
 from sos.base.features import check_level
 from sos.base.text.units import format_count
-from sos.base.values import value
 from sos.catalog.schema import keys, lives, records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.buckets.bucket_aspects import Owner
@@ -62,8 +63,7 @@ from sos.tools.transfer.member_levels import usable_kms_key
 from sos.tools.transfer.meter import Meter
 
 
-@value()
-class BucketRequest:
+class BucketRequest(Struct, frozen=True, kw_only=True):
     """What to restore, and the cluster that receives it."""
 
     bucket: str
@@ -77,8 +77,7 @@ class BucketRequest:
     allows_denied_readers: bool = False
 
 
-@value()
-class RestoredBucket:
+class RestoredBucket(Struct, frozen=True, kw_only=True):
     """The result of a bucket restore. The counts include delete markers."""
 
     bucket: str

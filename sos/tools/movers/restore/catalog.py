@@ -5,14 +5,15 @@ The declaration of each table says whether its rows are copied (see ``sos.catalo
 
 import hashlib
 from collections.abc import AsyncIterator, Callable, Iterator, Set
-from dataclasses import replace
 from itertools import groupby
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL_BASE, check_level, check_version
 from sos.base.timing.clock import IdSource
-from sos.base.values import value
 from sos.catalog.integrity.audit import audit
 from sos.catalog.integrity.repair import BodyRepair
 from sos.catalog.rules.mirror.reads import mirrors
@@ -78,8 +79,7 @@ _INDEX_MAX: Final = 1 << 46  # See ``Position.number``.
 _FIRST_TERM: Final = 1
 
 
-@value()
-class NewCluster:
+class NewCluster(Struct, frozen=True, kw_only=True):
     """The formation record and the first state of the restored cluster."""
 
     formation: FormationRecord

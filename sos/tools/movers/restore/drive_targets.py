@@ -8,11 +8,11 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 
 from sos.base.errors import StartRefused
 from sos.base.failpoints import hit
 from sos.base.text.units import format_bytes
-from sos.base.values import value
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.replicas.erasure import ENCODED_BYTES_MIN
 from sos.cluster.bootstrap.identity import RESTORING_NAME
@@ -38,8 +38,7 @@ from sos.tools.movers.restore.staging import (
 from sos.tools.movers.restore.target import Target
 
 
-@value()
-class Plan:
+class Plan(Struct, frozen=True, kw_only=True):
     """The content of every drive's marker, once the first drive has the catalog."""
 
     backup_id: str

@@ -10,8 +10,9 @@ accepts no S3 client, ignores that file.
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import replace
 from functools import partial
+
+from msgspec.structs import replace
 
 from sos.admin.client import perform
 from sos.admin.operations.members import SET_ERASURE_AGE, NewErasureAge

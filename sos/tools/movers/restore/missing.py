@@ -7,17 +7,18 @@ import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import closing
-from dataclasses import replace
 from enum import IntEnum
 from functools import partial
 from itertools import chain
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.admin.operations.public import STATUS_PATH
 from sos.base.errors import StartRefused
 from sos.base.text.units import format_bytes
-from sos.base.values import value
 from sos.catalog.schema.model import BlobId
 from sos.net.address import Address
 from sos.status.status_types import ClusterStatus, parse_status
@@ -62,8 +63,7 @@ _REASONS: Final = {
 }
 
 
-@value()
-class RestoredBlobs:
+class RestoredBlobs(Struct, frozen=True, kw_only=True):
     """The result of `--missing`. The last two counts come from a survey after the last write."""
 
     restored_count: int

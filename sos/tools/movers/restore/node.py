@@ -12,15 +12,16 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.errors import StartRefused
 from sos.base.failpoints import hit
 from sos.base.features import check_level
 from sos.base.timing.clock import SystemClock, SystemIds
-from sos.base.values import value
 from sos.catalog.rules.history.schedules import expires_history
 from sos.catalog.schema.codec import encode_formation
 from sos.catalog.schema.model import AccessKeyRecord, BucketSetting, Member, NodeId
@@ -76,8 +77,7 @@ _DEFAULT_ADDRESS: Final = Address(host="127.0.0.1", port=NODE_PORT_DEFAULT)
 _DEFAULTS: Final = S3Config(superset=False, new_bucket_acl="enforced", any_region=True)
 
 
-@value()
-class NodeRequest:
+class NodeRequest(Struct, frozen=True, kw_only=True):
     """The node to build. ``master_keys`` may be empty: they are only checked."""
 
     data: str
@@ -90,8 +90,7 @@ class NodeRequest:
     drive_address: Address | None = None  # Set for the first of several drives.
 
 
-@value()
-class RestoredNode:
+class RestoredNode(Struct, frozen=True, kw_only=True):
     """The result of a full restore. ``index`` is the first log index of the new cluster."""
 
     data: str

@@ -2,16 +2,17 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import Corruption, SosError, StartRefused
 from sos.base.limits import INLINE_BYTES_MAX
 from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.base.packing import PackingError
-from sos.base.values import value
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord, PartRecord
@@ -48,8 +49,7 @@ class InvalidCatalog(SosError):
         super().__init__(f"the catalog in this backup is invalid: {why}; try another --backup")
 
 
-@value()
-class Omission:
+class Omission(Struct, frozen=True, kw_only=True):
     """Something that a restore could not bring back. ``key`` is empty for a bucket's setting."""
 
     bucket: str

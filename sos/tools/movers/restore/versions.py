@@ -7,10 +7,12 @@ run resumes an earlier one, and never replaces or hides a version that a client 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, nullcontext
-from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.concurrency import Batcher, batches
 from sos.base.errors import SosError
@@ -72,8 +74,7 @@ class _BodyDamaged(SosError):
     """A streamed body cannot be read from the backup."""
 
 
-@dataclass(slots=True, kw_only=True)
-class _Key:
+class _Key(Struct, kw_only=True):
     """A key with versions to store."""
 
     name: str

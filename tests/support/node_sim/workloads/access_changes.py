@@ -4,7 +4,7 @@ Each grant deletes all identities, and creates them again with the same names an
 """
 
 import json
-from dataclasses import replace
+from copy import replace
 from random import Random
 from typing import Final, NamedTuple
 

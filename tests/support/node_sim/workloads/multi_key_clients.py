@@ -1,7 +1,7 @@
 """Simulated clients for batch deletes, paged listings, and uploads that race with an abort."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from copy import replace
 from random import Random
 from typing import TYPE_CHECKING, Final
 

@@ -1,6 +1,6 @@
 """The rules for dropping replicas, and the fence against reports of dropped files."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

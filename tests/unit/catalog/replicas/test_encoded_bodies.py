@@ -1,6 +1,6 @@
 """Bodies that are committed as fragments. The fixture audits all rows and counters afterwards."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -3,7 +3,7 @@
 import random
 from collections import defaultdict
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,6 @@
 """Formation's messages, rules and record, and the reasons that it reports for waiting."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from hypothesis import example, given

@@ -10,7 +10,8 @@ be wiped at any time.
 
 import itertools
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from copy import replace
+from dataclasses import dataclass
 
 import pytest
 

@@ -3,7 +3,7 @@ disks.
 """
 
 import errno
-from dataclasses import replace
+from copy import replace
 from math import isnan
 from pathlib import Path
 

@@ -1,7 +1,7 @@
 """The leader's census, taken by the real job from a real catalog, is withheld once it is stale."""
 
 import asyncio
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

@@ -15,7 +15,7 @@ To search further than CI does, give the time for each instance:
 
 import sys
 import time
-from dataclasses import replace
+from copy import replace
 from typing import Final
 
 import pytest

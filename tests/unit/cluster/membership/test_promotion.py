@@ -1,6 +1,6 @@
 """Promotion of join candidates: the leader's next step in each situation."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,6 @@
 """Additions and removals as judged by a census of holder sets."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,6 @@
 """Roles: the formats that carry them, and the rules for changing them."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

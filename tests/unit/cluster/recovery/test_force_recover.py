@@ -1,7 +1,7 @@
 """The plan that `sos recover` derives from a survivor's member list, and its refusals."""
 
 import socket
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

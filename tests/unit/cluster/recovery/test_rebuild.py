@@ -4,7 +4,7 @@ import errno
 import os
 from collections.abc import Set
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,7 @@
 """The leader trims change feeds and ends leases. The fixture audits the catalog afterwards."""
 
 import asyncio
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

@@ -1,6 +1,6 @@
 """The resync scheduler: when a member is compared, how failures are retried, and log holds."""
 
-from dataclasses import replace
+from copy import replace
 from typing import cast
 
 import pytest

@@ -1,7 +1,7 @@
 """Every record that can give access yields its holders, once."""
 
 from contextlib import closing
-from dataclasses import replace
+from copy import replace
 from typing import get_args
 
 import pytest

@@ -1,6 +1,6 @@
 """Tests every operation against every kind of limited access key."""
 
-from dataclasses import replace
+from copy import replace
 
 import pytest
 

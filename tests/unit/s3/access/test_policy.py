@@ -1,7 +1,7 @@
 """Tests policy validation, and access under policies, ACLs, ownership and public access blocks."""
 
 import json
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

@@ -1,6 +1,6 @@
 """Tests request and response documents. Responses are read back with botocore's parser."""
 
-from dataclasses import replace
+from copy import replace
 from typing import Any
 
 import pytest

@@ -1,11 +1,10 @@
 """Tests the declarations of the S3 operations as a whole."""
 
 from collections import Counter
-from dataclasses import replace
+from copy import replace
 
 import pytest
 from msgspec.structs import asdict
-from sos.base.values import value
 
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.access.actions import required_permissions
@@ -34,8 +33,7 @@ def test_declaration_with_no_actions_is_refused():
 
 
 def test_undeclared_subclass_inherits_no_permissions():
-    @value()
-    class Undeclared(ops.HeadBucket):
+    class Undeclared(ops.HeadBucket, frozen=True, kw_only=True):
         pass
 
     operation = Undeclared(bucket="buk")

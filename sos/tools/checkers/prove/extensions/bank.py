@@ -10,8 +10,9 @@ import secrets
 import time
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from itertools import count
+
+from msgspec import Struct
 
 from sos.tools.checkers.prove.extensions.evidence import Evidence, Extension
 from sos.tools.checkers.prove.extensions.replay import Change, Commit
@@ -41,8 +42,7 @@ class RoundAbandoned(Exception):
     """The round cannot continue. The evidence has the violation or the failed request."""
 
 
-@dataclass(slots=True, kw_only=True)
-class _Parcel:
+class _Parcel(Struct, kw_only=True):
     name: str
     key: str
     etag: str

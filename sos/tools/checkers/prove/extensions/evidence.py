@@ -1,8 +1,9 @@
 """The properties of the extensions, the evidence for and against them, and their verdicts."""
 
 from collections import Counter
-from dataclasses import dataclass, field
 from enum import Enum
+
+from msgspec import Struct, field
 
 from sos.tools.checkers.prove.properties import PropertyText
 from sos.tools.checkers.prove.verdict import ANSWERS_MIN, Verdict
@@ -45,8 +46,7 @@ EXTENSION_TEXTS = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExtensionResult:
+class ExtensionResult(Struct, frozen=True, kw_only=True):
     """The verdict on one extension. For a violation, ``reason`` describes the first occurrence."""
 
     extension: Extension
@@ -56,14 +56,13 @@ class ExtensionResult:
     times: int = 0
 
 
-@dataclass(slots=True)
-class Evidence:
+class Evidence(Struct):
     """What a run has observed so far."""
 
     answers: Counter[Extension] = field(default_factory=Counter)  # checked responses or events
-    violations: dict[Extension, str] = field(default_factory=dict)  # the first of each extension
+    violations: dict[Extension, str] = {}  # the first of each extension
     times: Counter[Extension] = field(default_factory=Counter)
-    unsupported: dict[Extension, str] = field(default_factory=dict)  # with the store's response
+    unsupported: dict[Extension, str] = {}  # with the store's response
     rounds: int = 0  # the rounds whose final state was checked
     interruptions: Counter[str] = field(default_factory=Counter)  # of the feed, by reason
     last_failure: str = ""  # the reason of the latest failed request

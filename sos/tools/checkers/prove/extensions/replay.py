@@ -2,11 +2,11 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+
+from msgspec import Struct
 
 
-@dataclass(frozen=True, slots=True)
-class Change:
+class Change(Struct, frozen=True):
     """The creation of ``key`` with ``etag``, or its deletion if ``etag`` is None."""
 
     key: str
@@ -17,14 +17,12 @@ class Change:
         return f"the {action} of {self.key.rpartition('/')[2]!r}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Event:
+class Event(Struct, frozen=True, kw_only=True):
     change: Change
     transaction: str  # "" for a single write
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Commit:
+class Commit(Struct, frozen=True, kw_only=True):
     """An acknowledged write. No two commits have a change in common.
 
     ``conditions`` maps keys to the ETags that they had just before the commit.
@@ -34,7 +32,7 @@ class Commit:
     changes: tuple[Change, ...]
     called: float
     returned: float
-    conditions: Mapping[str, str] = field(default_factory=dict)
+    conditions: Mapping[str, str] = {}
 
 
 def find_violations(

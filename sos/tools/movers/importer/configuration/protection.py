@@ -1,7 +1,8 @@
 """Describes the protection of a source's bucket, from S3's documents and from what SOS adds."""
 
-from dataclasses import replace
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base.errors import SosError
 from sos.base.packing import PackingError

@@ -3,8 +3,10 @@
 import asyncio
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
@@ -49,8 +51,7 @@ _NO_RULES: Final = re.compile(rb"<LifecycleConfiguration[^<>]*></LifecycleConfig
 _VERSIONING: Final = {"Enabled": Versioning.ENABLED, "Suspended": Versioning.SUSPENDED}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SourceSettings:
+class SourceSettings(Struct, frozen=True, kw_only=True):
     """The configuration of a bucket at the source."""
 
     versioning: Versioning | None  # None if the source's keys may not read it.

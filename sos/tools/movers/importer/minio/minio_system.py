@@ -4,14 +4,15 @@ import re
 import struct
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from typing import Final
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.crypto.minio_encryption import decrypt_file
 from sos.base.errors import SosError
+from sos.base.text.redaction import repr_without
 from sos.config.minio_settings import NO_VARIABLES, MinioSettings, Target
 from sos.tools.movers.importer.minio.minio_source import Quota
 
@@ -52,14 +53,15 @@ _UPDATE_TIME: Final = re.compile(rb"<ExpiryUpdatedAt>[^<]*</ExpiryUpdatedAt>")  
 _FEATURE_FILES: Final = {"config/tier-config": "tiers", "config/site-repl": "site replication"}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SystemFiles:
+class SystemFiles(Struct, frozen=True, kw_only=True):
     """The files below ``.minio.sys``. Every call blocks, and raises SosError on damage."""
 
     read: Callable[[str], bytes | None]
     list: Callable[[str], Iterable[str]]  # The whole paths below a folder, damaged ones included.
-    kms_key: str = field(default="", repr=False)  # The text of MINIO_KMS_SECRET_KEY.
-    root_login: str = field(default="", repr=False)  # MinIO's root user, as USER:PASSWORD.
+    kms_key: str = ""  # The text of MINIO_KMS_SECRET_KEY.
+    root_login: str = ""  # MinIO's root user, as USER:PASSWORD.
+
+    __repr__ = repr_without("kms_key", "root_login")
 
     def decrypt(self, path: str) -> bytes | None:
         """Return a text file, or None if it is absent."""
@@ -76,13 +78,12 @@ class SystemFiles:
             raise SosError(f".minio.sys/{path} is in an unknown format ({error})") from error
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BucketDocuments:
-    documents: dict[str, bytes] = field(default_factory=dict)  # As a GET of each selector answers.
+class BucketDocuments(Struct, frozen=True, kw_only=True):
+    documents: dict[str, bytes] = {}  # As a GET of each selector answers.
     created_ms: int | None = None
     quota_bytes: int = 0
-    not_carried: list[str] = field(default_factory=list)  # Messages for the report.
-    notes: list[str] = field(default_factory=list)
+    not_carried: list[str] = []  # Messages for the report.
+    notes: list[str] = []
 
 
 def effective_documents(files: SystemFiles, bucket: str) -> BucketDocuments:

@@ -8,9 +8,10 @@ must fit is corrupt. Any other body is stored if a second read gives the same by
 import hashlib
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.checksum import Hasher
 from sos.base.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
@@ -33,8 +34,7 @@ class Contradiction(S3ClientError):
     """The source's replies about a version disagree with each other or with its listing."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Digests:
+class Digests(Struct, frozen=True, kw_only=True):
     """What a body is stored with and verified against. See ``NewVersion``."""
 
     etag: str

@@ -1,9 +1,10 @@
 """``Tree``, the interface of a source in directories, and its implementation for MinIO's drives."""
 
 from collections.abc import Callable, Generator, Iterator, Mapping
-from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
+
+from msgspec import Struct
 
 from sos.minio.volume.bodies import read_body
 from sos.minio.volume.encryption import decrypted
@@ -13,8 +14,7 @@ from sos.tools.movers.importer.minio.minio_system import SystemFiles
 from sos.tools.movers.importer.sources.listing import SourceVersion, Unlisted
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalVersion:
+class LocalVersion(Struct, frozen=True, kw_only=True):
     """A version with its attributes. ``headers`` are those that a GET would have."""
 
     listed: SourceVersion

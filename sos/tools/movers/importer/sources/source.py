@@ -3,8 +3,9 @@
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
-from dataclasses import replace
 from typing import Final, Protocol
+
+from msgspec.structs import replace
 
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.fields import Tags
