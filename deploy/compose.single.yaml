@@ -27,7 +27,7 @@ services:
       test: [CMD, curl, --fail, --silent, --show-error, "http://127.0.0.1:9000/_sos/readyz"]
       interval: 5s
       timeout: 6s
-      start_period: 20s
+      start_period: 24h # Leaves time for a migration. The first success ends the period.
 
 volumes:
   data:

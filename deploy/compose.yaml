@@ -32,7 +32,7 @@ x-node: &node
     test: ["CMD", "python", "-c", "import urllib.request as u; u.urlopen('http://127.0.0.1:9400/readyz', timeout=5)"]
     interval: 5s
     timeout: 6s
-    start_period: 20s
+    start_period: 24h # Leaves time for a migration. The first success ends the period.
 
 services:
   n1:

@@ -17,7 +17,7 @@ from sos.admin.operations.usage import UsageRange
 from sos.admin.routing import AdminBackend, NotInCluster, Stores
 from sos.admin.stores.bucket_usage import bucket_days, ranking_candidates
 from sos.admin.stores.usage import usage_report
-from sos.base.errors import Refusal
+from sos.base.errors import Refusal, Unavailable
 
 IS_ROOT: Final = "/console-calls/is-root"
 PROFILE: Final = "/console-calls/profile"
@@ -38,6 +38,8 @@ async def answer_console(backend: AdminBackend, request: Request) -> Response:
     """Raises: NotInCluster, Unavailable, OutcomeUnknown."""
     if (stores := backend.stores()) is None:
         raise NotInCluster
+    if why := backend.why_not_serving():
+        raise Unavailable(why)
     try:
         return json_response(await _CALLS[request.path](stores, **json.loads(request.body)))
     except Refusal as error:

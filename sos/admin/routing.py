@@ -67,6 +67,9 @@ class AdminBackend(Protocol):
     def stores(self) -> Stores | None:
         """Return the stores, or None until the node belongs to a cluster."""
 
+    def why_not_serving(self) -> str:
+        """Return why the stores must not be used yet, or "". Anyone may read the text."""
+
     async def is_ready(self) -> bool:
         """Whether a gateway is serving and a read barrier succeeds now."""
 

@@ -108,6 +108,8 @@ class AdminServer:
         if stores is None:
             # A starting node does not know the root key yet. A 403 would make the client give up.
             raise NotInCluster
+        if why := self._backend.why_not_serving():
+            raise Unavailable(f"{why}: see `sos status`")
         logins = await self._logins(request)
         try:
             caller = await self._authenticator.authenticate(

@@ -60,6 +60,7 @@ NAMES: Final = frozenset(
         "join.after_formed",
         "member.entry.before",
         "member.entry.after",
+        "migration.step",
         "resync.blob.partial",
         "resync.bundle.synced",
         "resync.bundle.renamed",

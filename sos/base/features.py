@@ -52,6 +52,7 @@ LEVEL_SAFE_DEFAULTS: Final = 22  # All new formats of 0.10.0 share this level.
 LEVEL: Final = LEVEL_SAFE_DEFAULTS  # The highest level that this build can apply.
 # The lowest level at which a node serves. A catalog below it is migrated first.
 LEVEL_SERVED_MIN: Final = LEVEL_TRUSTED_TIME
+LEVEL_SERVED_MIN: Final = LEVEL_TRUSTED_TIME  # A lower level is migrated before a node serves.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
 # What an upgraded cluster lacks while it is below a level, beyond the actions that raise the level.

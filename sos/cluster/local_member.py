@@ -25,6 +25,7 @@ from sos.cluster.membership.discovery import PeerDiscovery
 from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.migration import Migration
 from sos.cluster.monitors.blob_probes import BlobProbes
 from sos.cluster.monitors.digests import DigestMonitor
 from sos.cluster.monitors.disk_admission import DiskAdmission
@@ -96,6 +97,7 @@ class Consensus(Struct, frozen=True, kw_only=True):
     cluster_clock: ClusterClock
     trusted_clock: TrustedClock
     feature_gate: FeatureGate
+    migration: Migration
     proposer: Proposer
     core_proposals: CoreProposals
     barriers: Barriers

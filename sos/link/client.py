@@ -95,6 +95,7 @@ class CoreLink:
         self._watches: dict[int, tuple[Watch, Callable[[], None]]] = {}
         self._are_watches_due = False  # A core accepts watches only once it is formed.
         self._formed = asyncio.Event()
+        self._migrated = asyncio.Event()
         self._clean_stop_seen = asyncio.Event()
         self._has_domains = asyncio.Event()
         self._other_domains: tuple[str, ...] = ()
@@ -140,6 +141,11 @@ class CoreLink:
             job.cancel()
         if self._jobs:
             await asyncio.wait(self._jobs.values(), timeout=_END_JOBS_S)
+
+    async def wait_migrated(self) -> NodeState:
+        """Wait until the catalog is one that this release serves."""
+        await self._migrated.wait()
+        return self.state
 
     async def wait_formed(self) -> NodeState:
         """Return the state once the node belongs to a cluster. Formation has no deadline."""
@@ -478,6 +484,8 @@ class CoreLink:
         self._applied_index = max(self._applied_index, state.applied_index)
         if state.is_formed:
             self._formed.set()
+        if state.is_migrated:
+            self._migrated.set()
         if state.is_formed and self._are_watches_due:
             self._are_watches_due = False
             for bucket_id, (watch, _) in self._watches.items():

@@ -91,7 +91,8 @@ class NodeState(Struct, frozen=True, kw_only=True):
 
     node: NodeId = _NO_NODE
     cluster_id: bytes = b""
-    is_formed: bool = False
+    is_formed: bool = False  # The node knows its cluster, and its gateways may open their files.
+    is_migrated: bool = False  # The gateways may serve. See ``sos.cluster.migration``.
     generation: int = 0
     applied_index: int = 0
     leader: NodeId | None = None

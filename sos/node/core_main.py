@@ -156,7 +156,7 @@ async def serve(
     core = CoreProcess(inheritance, opened, clock=clock, ids=SystemIds(), disk=disk)
     watch_directory(inheritance.config.node.data, core.stop_now)
     waiting = asyncio.create_task(
-        systemd.report_started_after_wait(inheritance.config, core.slowdown)
+        systemd.follow_start(inheritance.config, core.slowdown, core.migration_status)
     )
     try:
         return await core.run(stop)

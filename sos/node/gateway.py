@@ -1,8 +1,8 @@
 """The life cycle of a gateway process (``python -m sos.node.gateway``): start, serve, drain.
 
 The supervisor starts a gateway with inherited sockets, and restarts it if it dies. The S3 port
-answers 503, or holds requests, until the cluster is formed. A gateway never writes the catalog.
-``gateway_wiring`` builds its components and its background work.
+answers 503, or holds requests, until the cluster is formed and its store is migrated. A gateway
+never writes the catalog. ``gateway_wiring`` builds its components and its background work.
 """
 
 import asyncio
@@ -183,6 +183,9 @@ async def serve(
             open_jobs(gateway, stack, metrics, serving)
         else:
             run_in_background(partial(check_idle_forever, gateway), stack)
+        if await _unless_stopped(link.wait_migrated(), stop) is None:
+            _exit_if_removed(link)
+            return
         # An earlier request could use a replaced root secret, or store an object unencrypted.
         if config.provisioning and not await _unless_stopped(provisioned.wait(), stop):
             _exit_if_removed(link)

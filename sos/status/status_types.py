@@ -24,6 +24,7 @@ from sos.status.capacity_types import (
 )
 from sos.status.clock_types import ClockStatus, DoubtedJump
 from sos.status.drive_types import DriveStatus
+from sos.status.migration import MigrationStatus
 from sos.status.mirror_types import MirrorStatus, RemoteMirror
 
 _ROW_FIELDS_SINCE_0_5_0: Final = (
@@ -415,6 +416,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     is_lifecycle_pause_idle: bool = False
     is_history_paused: bool = False  # The cluster's pause holds a history window or a schedule.
     forecast: Forecast | None = None  # From the usage records of the node that answered.
+    migration: MigrationStatus | None = None  # Set while the node waits for the migration.
 
     @property
     def replica_number(self) -> int | None:
@@ -490,9 +492,11 @@ def to_released_document(table: LeaderTable) -> dict[str, Any]:
 
 
 def work_position(status: ClusterStatus | UnformedStatus) -> object:
-    """Return a value that changes while catalog transfers, comparisons or repairs advance."""
+    """Return a value that changes while a migration, transfer, comparison or repair advances."""
     if isinstance(status, UnformedStatus):
         return None
+    if status.migration is not None:
+        return status.applied_index
     moves = status.replication and status.replication.progress
     members = [
         (

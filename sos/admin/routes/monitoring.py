@@ -39,11 +39,13 @@ async def liveness(call: PublicCall) -> Response:
 async def readiness(call: PublicCall) -> Response:
     """Answer 200 if a read barrier succeeds after the request has arrived, and 503 otherwise.
 
-    The probe does not try a write or read a blob.
+    The probe does not try a write or read a blob. While the store is migrated, the body of the 503
+    shows the progress.
     """
     if await call.backend.is_ready():
         return Response(status=200, body=b"ready\n")
-    return Response(status=503, body=b"not ready\n")
+    why = call.backend.why_not_serving()
+    return Response(status=503, body=f"not ready{why and ': '}{why}\n".encode())
 
 
 @ROUTES.public_get(STATUS_PATH, Scheduling.COALESCED)

@@ -16,6 +16,7 @@ class WarningCode(StrEnum):
     DATA_IN_QUARANTINE = "data_in_quarantine"
     DISK_HUNG = "disk_hung"
     DRIVES_SHARE_DISK = "drives_share_disk"
+    MIGRATION = "migration"
     NODE_REMOVED = "node_removed"
     PEER_DOWN = "peer_down"
     PEER_WITHOUT_DATA = "peer_without_data"

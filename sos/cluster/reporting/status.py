@@ -167,6 +167,7 @@ def formed_status(
         tolerance=capacity.tolerance,
         survives_disk_loss=capacity.survives_disk_loss,
         storage=member.peers.storage(member.node),
+        migration=member.consensus.migration.status(),
     )
     if drives := member.drives():
         retired = {name for name, was_leaving in _removals(member).items() if was_leaving}
@@ -264,7 +265,9 @@ def all_warnings(member: LocalMember, process_warnings: list[StatusWarning]) -> 
         *_retirement_warnings(member),
     ]
     own = member.peers.storage(member.node)
+    migration = member.consensus.migration.status()
     return [
+        *coded(WarningCode.MIGRATION, [migration.text] if migration else []),
         *process_warnings,
         *shared_disk_warnings(_shown_rows(member) if own and own.is_drive else (), member.drives()),
         *_cluster_warnings(member),

@@ -14,10 +14,6 @@ from sos.status.status_types import Pending
 
 
 def _indexes(view: View) -> Iterator[Pending]:
-    if (holders := view.holder_index()) is None:
-        return
-    if holders.position is not None:
-        yield Pending("replica-index", "backfill")
     if (encodable := view.encodable()) is not None and encodable.position is not None:
         yield Pending("erasure-index", "backfill")
     if view.discarded_lists():
@@ -27,8 +23,6 @@ def _indexes(view: View) -> Iterator[Pending]:
 def _parts(view: View) -> Iterator[Pending]:
     if view.is_releasing():
         yield Pending("released-parts", "cleanup")
-    if view.backfill_position() is not None:
-        yield Pending("part-counters", "backfill")
 
 
 def _empty_entry(view: View, pending: Iterable[Pending]) -> Iterator[RaiseGcWatermark]:

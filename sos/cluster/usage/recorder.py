@@ -99,6 +99,8 @@ class UsageRecorder:
 
     async def close(self) -> None:
         """Record and save the rest. Call this after the gateways have sent their last traffic."""
+        if self._file_work is None and not self._records.is_loaded:
+            return  # The node stops before it has served.
         if self._sampling is not None:
             self._sampling.cancel()
         with suppress(TimeoutError):

@@ -16,13 +16,13 @@ def notify_address() -> str:
     return f"\0{address[1:]}" if address.startswith("@") else address
 
 
-def notify_ready() -> None:
-    """Report the end of the start, if a manager expects that. Raises: OSError."""
+def notify(*assignments: str) -> None:
+    """Send lines such as ``READY=1``, if a manager expects them. Raises: OSError."""
     if sys.platform == "linux" and (address := notify_address()):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.settimeout(_SEND_S_MAX)
             sender.connect(address)
-            sender.send(b"READY=1")
+            sender.send("\n".join(assignments).encode())
 
 
 def notify_parent() -> None:

@@ -125,14 +125,23 @@ class CoreAdminBackend:
             overlooked_authority=provisioning.overlooked if provisioning else None,
         )
 
+    def why_not_serving(self) -> str:
+        member = self._state.member
+        if member is None or member.consensus.migration.is_done:
+            return ""
+        status = member.consensus.migration.status()
+        return "this node is catching up" if status is None else status.summary
+
     async def is_ready(self) -> bool:
         member = self._state.member
-        return member is not None and self._has_buckets() and await member.is_ready()
+        return member is not None and self._has_started() and await member.is_ready()
 
-    def _has_buckets(self) -> bool:
-        """Whether the buckets of ``--buckets`` have been created."""
+    def _has_started(self) -> bool:
+        """Whether the store is migrated, and the buckets of ``--buckets`` have been created."""
         replica = self._state.replica
-        return replica is not None and replica.first_readiness.has_buckets
+        if replica is None or not replica.member.consensus.migration.is_done:
+            return False
+        return replica.first_readiness.has_buckets
 
     async def status(self) -> dict[str, Any]:
         if self._state.member is None and self._directory.is_formed:
@@ -143,7 +152,7 @@ class CoreAdminBackend:
         if member is None:
             return self._waiting_status()
         # The answer must be quick, but a barrier could wait for an election or a long backlog.
-        can_serve = member.leader is not None and self._has_buckets()
+        can_serve = member.leader is not None and self._has_started()
         is_ready = can_serve and (
             await member.is_ready(within_s=_STATUS_BARRIER_S)
             or await member.serves_slowly(within_s=_STATUS_BARRIER_S)

@@ -47,7 +47,8 @@ class GatewayState:
         state = NodeState(
             node=member.node,
             cluster_id=member.record.cluster_id,
-            is_formed=True,
+            is_formed=member.consensus.migration.may_change_data,
+            is_migrated=member.consensus.migration.is_done,
             generation=member.store.generation,
             applied_index=member.raft.applied_index,
             leader=None if leader is None else NodeId(leader),

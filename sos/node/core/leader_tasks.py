@@ -7,7 +7,7 @@ from sos.base import features
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.replicas.placement import placement_policy
-from sos.catalog.schema.commands import EndHold, RaiseGcWatermark, RaiseLevel
+from sos.catalog.schema.commands import EndHold, RaiseGcWatermark
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
 from sos.catalog.schema.trusted_time import RecordTime
@@ -41,7 +41,6 @@ class LeaderTasks:
 
     def __init__(self, member: LocalMember, *, clock: Clock, config: Config) -> None:
         self._member = member
-        self._clock = clock
         self._transfer_policy = LeaderTransferPolicy(clock)
         self._gc_samples = WatermarkSamples(clock=clock, age_s=config.test.orphan_age_s)
         self._hold_leases = HoldLeases(clock)
@@ -51,8 +50,7 @@ class LeaderTasks:
             LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in jobs
         ]
         self.table = LeaderTable()  # The result of the last ``run``.
-        # The commands that the members' last reports have made due.
-        self._wanted_level: int | None = None
+        # The command that the members' last reports have made due.
         self._wanted_mark: SetNodeOut | None = None
         runner = partial(
             StepRunner,
@@ -61,7 +59,6 @@ class LeaderTasks:
             read_time=member.consensus.trusted_clock.update,
         )
         self._after_report = [
-            runner(StepWork(due=self._due_level)),
             runner(StepWork(due=self._due_clock_record)),
             runner(INDEX_BACKFILLS),
             runner(StepWork(due=self._due_mark)),
@@ -98,7 +95,7 @@ class LeaderTasks:
     def run(self, own_disk: DiskReport, time: ClusterTime | None) -> None:
         """Run the tasks that follow each full report, and update ``table``."""
         member = self._member
-        self._wanted_level = self._record_recovery()
+        self._record_recovery()
         member.membership.reconciler.update(member_views(member))
         views = member_views(member)  # Read again, because the reconciler may have added learners.
         self._transfer_if_disk_is_bad(own_disk, views)
@@ -113,6 +110,11 @@ class LeaderTasks:
         member.replication.under_replication.update(views, to_remove)
         member.membership.partitions.update(reporting_members(member), member.peers.unreached())
         self.table = leader_table(member, views)
+
+    def run_during_migration(self) -> None:
+        """Run in place of ``run``. The status and a damaged member's rebuild need ``table``."""
+        self._record_recovery()
+        self.table = leader_table(self._member, member_views(self._member))
 
     def send_table(self, peers: Sequence[str]) -> None:
         member = self._member
@@ -136,8 +138,9 @@ class LeaderTasks:
             self._start_steps(self._watermark)
 
     def continue_deferred_releases(self) -> None:
-        """On the leader, propose the next batch of parts to release or count."""
-        self._start_steps(self._deferred_parts)
+        """On the leader, propose the next batch of parts to release."""
+        if self._member.consensus.migration.is_done:
+            self._start_steps(self._deferred_parts)
 
     def transfer_before_compaction(self) -> bool:
         """Transfer leadership to a member with free space, which will keep applying entries.
@@ -162,10 +165,6 @@ class LeaderTasks:
             with member.store.view() as view:
                 for runner in runners:
                     runner.update(view, time)
-
-    def _due_level(self, view: View, time: ClusterTime | None) -> Iterator[RaiseLevel]:
-        if self._wanted_level is not None:
-            yield RaiseLevel(level=self._wanted_level)
 
     def _due_clock_record(self, view: View, time: ClusterTime | None) -> Iterator[RecordTime]:
         """Record a jump of the clock, or the cluster's first trusted time."""
@@ -265,22 +264,10 @@ class LeaderTasks:
         away_s = member.membership.discovery.away_s()
         self._wanted_mark = member.replication.balance.update(views, away_s, storage)
 
-    def _record_recovery(self) -> int | None:
-        """After `sos recover`, commit the list of survivors before any other member list.
-
-        Return the feature level that must be committed first, if any. That level makes version ids
-        unique across epochs. See docs/internals/raft.md.
-        """
+    def _record_recovery(self) -> None:
+        """After `sos recover`, commit the list of survivors before any other entry."""
         raft = self._member.raft
-        gate = self._member.consensus.feature_gate
-        survivors = raft.list_to_record
-        if survivors is None or gate.awaits_reports():
-            return None
-        if gate.applied_level() < features.LEVEL_SERVED_MIN:
-            return (
-                features.LEVEL_SERVED_MIN if gate.may_raise_to(features.LEVEL_SERVED_MIN) else None
-            )
-        nodes = [row.node for row in survivors.members]
-        log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
-        raft.propose(encode_members(survivors), lambda _: None)
-        return None
+        if (survivors := raft.list_to_record) is not None:
+            nodes = [row.node for row in survivors.members]
+            log.warning("core.recovered", members=nodes, epoch=count_of(survivors.epoch))
+            raft.propose(encode_members(survivors), lambda _: None)

@@ -71,6 +71,7 @@ from sos.raft.log.journal import FileJournal
 from sos.raft.transport.boot_numbers import PeerBoots
 from sos.raft.transport.identity_rules import LocalIdentity
 from sos.raft.transport.node_transport import NodeTransport
+from sos.status.migration import MigrationStatus
 
 _LEADER_TRANSFER_S: Final = 1.5  # How long a shutdown waits for another member to take over.
 _CORE_MODULES: Final = (
@@ -177,6 +178,9 @@ class CoreProcess:
             starting.cancel()
         await self._shut_down(admin)
         return 0
+
+    def migration_status(self) -> MigrationStatus | None:
+        return self._state.migration_status()
 
     async def _start_link(self, address: Address, token: str) -> None:
         handler = CoreLinkHandler(
@@ -323,8 +327,7 @@ class CoreProcess:
             on_change=replica.member.replication.inventory.invalidate,
         )
         self._admin_backend.open_stores(replica, self._state.disks, self._ids)
-        self._state.disks.start()
-        replica.start()
+        replica.start(on_migrated=self._state.disks.start)
         self._state.has_started.set()
 
     async def _quarantine_when_safe(self) -> None:

@@ -50,14 +50,15 @@ def periodic_tasks(
     *,
     config: Config,
 ) -> list[PeriodicTask]:
-    """Return every periodic task of a member, apart from the Raft tick."""
+    """Return the periodic tasks that also run while the store is migrated."""
     watchdog = GatewayWatchdog(os.getppid(), checks_max=round(config.test.stopped_reader_s))
     level_log = _LevelLog(member.consensus.feature_gate.applied_level)
 
     def housekeeping() -> None:
         _check_disk_space(member, gateway_state)
-        _compact_catalog(member, leader_tasks)
-        _compact_log(member)
+        if member.consensus.migration.may_change_data:
+            _compact_catalog(member, leader_tasks)
+            _compact_log(member)
         member.store.check_idle()
         member.store.clear_stale_readers()
         if not config.node.single_process:
@@ -69,7 +70,6 @@ def periodic_tasks(
     return [
         PeriodicTask(REPORT_S, reporter.report),
         PeriodicTask(_HOUSEKEEPING_S, housekeeping),
-        PeriodicTask(config.test.sweep_period_s, leader_tasks.advance_gc_watermark),
     ]
 
 
@@ -120,6 +120,7 @@ class Reporter:
     def report(self) -> None:
         """Send one round of reports. Runs twice a second, and when an apply backlog clears."""
         member = self.member
+        member.consensus.migration.check_peers()
         report = self._node_report()
         disk = self._disk_report()
         storage = own_storage(member, self._config)
@@ -132,7 +133,8 @@ class Reporter:
             self._leader_tasks.send_table(peers)
         member.consensus.proposer.expire()
         member.consensus.core_proposals.expire()
-        member.replication.scrubs.update()
+        if member.consensus.migration.is_done:
+            member.replication.scrubs.update()
 
     def _run_full_round(
         self, peers: Sequence[str], disk: DiskReport, storage: StorageReport
@@ -155,7 +157,9 @@ class Reporter:
         member.membership.discovery.announce()
         self._member_list.refresh()
         self._report_to_leader(storage)
-        if member.raft.is_leader:
+        if member.raft.is_leader and not member.consensus.migration.is_done:
+            self._leader_tasks.run_during_migration()
+        elif member.raft.is_leader:
             self._leader_tasks.run(disk, time)
             if not member.consensus.proposer.is_blocked_by_full_disks:
                 member.consensus.node_tls.lead()
@@ -174,6 +178,7 @@ class Reporter:
             # A node with corrupt bodies may still have to rebuild. Reporting it as unfit keeps a
             # leader of any release from counting it as in sync.
             is_fit=member.has_job_gateway
+            and member.consensus.migration.is_done
             and not member.storage.corrupt_bodies.exists()
             and not member.master_keys.missing(),
             version=__version__,

@@ -1,7 +1,7 @@
 """Runs Raft over the catalog: start and shutdown, the tick, and events from the transport."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -48,6 +48,7 @@ class Replica:
     usage_recorder: UsageRecorder
     prefetcher: Prefetcher | None
     tasks: Sequence[PeriodicTask]
+    serving_tasks: Sequence[PeriodicTask]  # These start once the store is migrated.
 
     def __post_init__(self) -> None:
         self._backlog = ApplyBacklog(clock=self.clock)
@@ -55,9 +56,10 @@ class Replica:
         self._leader: str | None = None
         self._is_leader = False
         self._stepped_down = asyncio.Event()
+        self._migrating: asyncio.Task[None] | None = None
 
-    def start(self) -> None:
-        """Dial the members, start Raft and the timers, and send the gateways their first state."""
+    def start(self, on_migrated: Callable[[], None]) -> None:
+        """Dial the members, and start Raft. All other work starts once the store is migrated."""
         member = self.member
         member.storage.disk.look()
         member.consensus.node_tls.follow_catalog()
@@ -68,9 +70,17 @@ class Replica:
         for task in self.tasks:
             member.consensus.ticker.repeat(task.period_s, task.run)
         self.gateway_state.publish()
+        self._migrating = member.start_task(self._migrate_and_serve(on_migrated))
+
+    async def _migrate_and_serve(self, on_migrated: Callable[[], None]) -> None:
+        await self.member.consensus.migration.run()
+        for task in self.serving_tasks:
+            self.member.consensus.ticker.repeat(task.period_s, task.run)
+        self.gateway_state.publish()
         self.master_key.start()
         self.first_readiness.start()
         self.usage_recorder.start()
+        on_migrated()
 
     async def transfer_leadership(self, timeout_s: float) -> None:
         """Step down before a shutdown, if this node leads and another member can take over."""
@@ -87,6 +97,8 @@ class Replica:
 
     async def quiesce(self) -> None:
         """Stop the timers, ignore further messages, and wait for running disk work."""
+        if self._migrating is not None:
+            self._migrating.cancel()
         self.root_key.stop()
         self.master_key.stop()
         self.first_readiness.stop()
@@ -184,6 +196,8 @@ class Replica:
         if member.consensus.ticker.is_stopped:
             return
         member.membership.discovery.silent_since.pop(NodeId(peer), None)
+        if not member.consensus.migration.accepts(peer, frame):
+            return
         try:
             member.raft.on_frame(peer, frame)
         except FatalStop as error:

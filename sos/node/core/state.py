@@ -7,6 +7,7 @@ from msgspec import Struct, field
 from sos.cluster.disks.requests import NodeDisks
 from sos.cluster.local_member import LocalMember
 from sos.node.core.replica import Replica
+from sos.status.migration import MigrationStatus
 
 
 class CoreState(Struct):
@@ -24,3 +25,6 @@ class CoreState(Struct):
     @property
     def member(self) -> LocalMember | None:
         return None if self.replica is None else self.replica.member
+
+    def migration_status(self) -> MigrationStatus | None:
+        return None if self.member is None else self.member.consensus.migration.status()

@@ -41,6 +41,7 @@ from sos.cluster.membership.pending_change import PendingChange
 from sos.cluster.membership.reconciler import MembershipReconciler
 from sos.cluster.membership.removal_check import RemovalCheck
 from sos.cluster.membership.requests import ChangeRequests
+from sos.cluster.migration import Migration
 from sos.cluster.monitors.blob_probes import BlobProbes
 from sos.cluster.monitors.digests import DigestMonitor
 from sos.cluster.monitors.disk_admission import DiskAdmission
@@ -281,6 +282,16 @@ def _build_consensus(
         transport=transport,
         peers=peers,
         feature_gate=feature_gate,
+        migration=Migration(
+            raft=raft,
+            store=store,
+            transport=transport,
+            peers=peers,
+            clock=clock,
+            slowdown=given.slowdown,
+            ids=given.ids,
+            are_disks_full=lambda: proposer.is_blocked_by_full_disks,
+        ),
         proposer=proposer,
         core_proposals=core_proposals,
         ticker=events.ticker,
@@ -579,8 +590,9 @@ def _build_drivers(
         leader_tasks=leader_tasks,
         reporter=reporter,
         usage_recorder=usage_recorder,
-        tasks=[
-            *periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
+        tasks=periodic_tasks(member, reporter, leader_tasks, gateway_state, config=config),
+        serving_tasks=[
+            PeriodicTask(config.test.sweep_period_s, leader_tasks.advance_gc_watermark),
             *_checkpoint_tasks(given, member),
             PeriodicTask(RECORD_S, usage_recorder.record),
         ],
@@ -656,7 +668,9 @@ class _Events(RaftListener):
         log.warning("core.leader.disk_overdue")
 
     def may_elect(self, last_index: int, last_term: int) -> bool:
-        return self._member().membership.discovery.may_elect(last_index, last_term)
+        member = self._member()
+        is_allowed = member.consensus.migration.may_elect()
+        return is_allowed and member.membership.discovery.may_elect(last_index, last_term)
 
     def free_bytes(self) -> int:
         return self._member().storage.disk.room_bytes()

@@ -4,6 +4,7 @@ import asyncio
 import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -110,13 +111,21 @@ def open_jobs(
 
     gateway.link.on_job(handlers.run)
     stack.push_async_callback(gateway.link.end_jobs)
-    run_in_background(collector.run, stack)
     may_sleep = gateway.config.node.let_disks_sleep
     period_s = INVENTORY_PERIOD_S_MAX if may_sleep else gateway.config.test.compare_period_s
-    run_in_background(lambda: gateway.inventory.run_routinely(collector, period_s), stack)
-    run_in_background(lambda: gateway.dropped.run(collector.poll_interval_s), stack)
-    run_in_background(lambda: restore_inline_bodies(gateway.access, catalog), stack)
+    for work in (
+        collector.run,
+        lambda: gateway.inventory.run_routinely(collector, period_s),
+        lambda: gateway.dropped.run(collector.poll_interval_s),
+        lambda: restore_inline_bodies(gateway.access, catalog),
+    ):
+        run_in_background(partial(_after_migration, gateway, work), stack)
     run_in_background(lambda: check_idle_forever(gateway), stack)
+
+
+async def _after_migration(gateway: Gateway, work: Callable[[], Awaitable[object]]) -> None:
+    await gateway.link.wait_migrated()
+    await work()
 
 
 async def check_idle_forever(gateway: Gateway) -> None:

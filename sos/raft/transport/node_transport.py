@@ -16,6 +16,7 @@ import asyncio
 import socket
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
+from math import inf
 from typing import Final
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
@@ -114,6 +115,8 @@ class NodeTransport:
         # The addresses of nodes that a recovery excluded. Those may be gone for good.
         self.excluded = joins(knows_cluster=lambda: False, failure_log=None)
         self._last_errors: dict[str, Ended] = {}  # The reason why each name is not connected.
+        # By session: the refusal of a process of an older release, and when it expires.
+        self._refused_releases: dict[bytes, tuple[Refusal, float]] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -268,6 +271,19 @@ class NodeTransport:
             refusal = Refusal(code=RefusalCode.OLD_BOOT)
             link.close(Ended(refusal.text, refusal=refusal.code))
 
+    def refuse_release(self, peer: NodeId, reason: str, duration_s: float) -> None:
+        """Refuse the current process of ``peer`` for a time. Both nodes show ``reason``."""
+        link = self.connections.links.get(peer)
+        if link is not None and link.peer is not None:
+            code = RefusalCode.OTHER_VERSION
+            refusal = Refusal(code=code, node=self.identity.node, reason=reason)
+            expires_s = self._clock.monotonic() + duration_s
+            self._refused_releases[link.peer.session] = (refusal, expires_s)
+            link.close(Ended(reason, refusal=code))
+
+    def forget_refused_releases(self) -> None:
+        self._refused_releases.clear()
+
     def reset_boot_numbers(self) -> None:
         """Keep only the boot numbers of connected peers, because this node is becoming a member.
 
@@ -370,6 +386,9 @@ class NodeTransport:
         live = self.connections.live_links(self._loop.time())
         refusal = self._policy.check(claim, wanted=connection.wanted, live=live)
         if refusal is not None:
+            return refusal
+        refusal, expires_s = self._refused_releases.get(claim.session, (None, -inf))
+        if self._clock.monotonic() < expires_s:
             return refusal
         if self.is_member and self._boots.is_new(claim.node, claim.boot):
             # Heartbeats and votes must not wait for this write.

@@ -18,6 +18,7 @@ from sos.status.doctor.runbooks import Runbook
 from sos.status.doctor.upgrade import check_level
 from sos.status.doctor.uploads import check_uploads
 from sos.status.doctor.webhooks import check_queue_libraries, check_webhooks
+from sos.status.migration import MigrationStatus
 from sos.status.spares import disks_blocking_writes
 from sos.status.status_types import (
     ClusterStatus,
@@ -82,6 +83,8 @@ _DAMAGED_NODE_ADVICE: Final = (
 def diagnose(document: dict[str, Any]) -> list[Finding]:
     """Return the findings for the JSON of /status, the most severe first."""
     status = parse_status(document)
+    if isinstance(status, ClusterStatus) and status.migration is not None:
+        return for_drives(status, [_migrating(status.migration)])
     if isinstance(status, ClusterStatus) and not status.is_member:
         return for_drives(status, [_not_a_member(status)])
     removed = [
@@ -125,6 +128,16 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
         findings += [finding for finding in pending if not is_effect(finding, status.drives)]
     order = list(Severity)
     return sorted(findings, key=lambda finding: order.index(finding.severity))
+
+
+def _migrating(migration: MigrationStatus) -> Finding:
+    """Describe a node that does not serve yet. Replicas are not counted before it does."""
+    do = "wait: the store serves once this ends, and a restart loses no progress"
+    if migration.older:
+        do = "follow that advice, or start this node on its former release again"
+    elif not migration.is_advancing:
+        do = "follow that advice: the migration then continues by itself"
+    return Finding(severity=Severity.BROKEN, runbook=Runbook.MIGRATION, what=migration.text, do=do)
 
 
 def _not_a_member(status: ClusterStatus) -> Finding:

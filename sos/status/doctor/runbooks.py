@@ -14,6 +14,7 @@ class Runbook(Enum):
     NO_LEADER = "no-leader"
     NOT_FORMED = "cluster-is-not-formed"
     NOT_READY = "node-is-not-ready"
+    MIGRATION = "store-is-being-migrated"
     WRITES_STALL = "writes-stall"
     UPLOADS_REFUSED = "node-refuses-uploads"
     NOT_A_MEMBER = "node-is-not-a-member"

@@ -12,21 +12,17 @@ import pytest
 from sos.base import features
 from sos.base.errors import FeatureNotEnabled, Unavailable
 from sos.base.limits import PEER_CONFLICT_S_MAX
-from sos.catalog.schema.model import AccessKeyId, Versioning
+from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.results import Done
 from sos.net.address import parse_address
 from sos.node.core.periodic import Reporter
 from sos.peer.refusals import RefusalCode
-from sos.raft.epochs import next_epoch
-from sos.raft.member_list import MemberList
-from sos.raft.messages import encode_members
-from sos.service.services import Services
 from tests.support.crash.calls import PATHS, Run, _read
 from tests.support.node_sim.checks import Watch
-from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.machine import Machine
+from tests.support.node_sim.processes import SimCore
 from tests.support.node_sim.schedule import capturing_logs
-from tests.support.node_sim.workloads.clients import BUCKET
+from tests.support.node_sim.status import ask_core
 
 
 @contextmanager
@@ -175,11 +171,19 @@ def test_node_of_another_cluster_is_refused() -> None:
             _check_is_refused(run, foreign, RefusalCode.OTHER_CLUSTER)
 
 
-async def _keep_versions(cases: Services) -> object:
-    """Enable versioning, which needs feature level 2."""
-    return await cases.buckets.set_versioning(
-        cases.sessions.internal(), AccessKeyId(ACCESS_KEY), BUCKET, Versioning.ENABLED
-    )
+def _raise_level(run: Run) -> object:
+    """Propose this release's level, and return the result or the refusal."""
+
+    async def propose(core: SimCore) -> object:
+        try:
+            return await core.member.propose(RaiseLevel(level=features.LEVEL))
+        except FeatureNotEnabled as error:
+            return error
+
+    run.until(lambda: run.cluster.leader() is not None)
+    answers = ask_core(run.cluster.leader(), propose)
+    run.until(lambda: bool(answers))
+    return answers[0]
 
 
 def _levels(run: Run) -> set[int]:
@@ -191,16 +195,16 @@ def _levels(run: Run) -> set[int]:
 
 
 def _report_as_old(old: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make ``old``, which runs this build, report feature level 1."""
+    """Make ``old``, which runs this build, report the feature level of 0.9.0."""
     report = Reporter.report
 
     def report_as_old(reporter: Reporter) -> None:
-        level = features.LEVEL_BASE if reporter.member is old.member else features.LEVEL
+        level = features.LEVEL_SERVED_MIN if reporter.member is old.member else features.LEVEL
         with mock.patch.object(features, "LEVEL", level):
             report(reporter)
 
     monkeypatch.setattr(Reporter, "report", report_as_old)
-    monkeypatch.setattr("sos.cluster.bootstrap.formation_record.LEVEL", features.LEVEL_BASE)
+    monkeypatch.setattr("sos.cluster.bootstrap.formation_record.LEVEL", features.LEVEL_SERVED_MIN)
 
 
 @pytest.mark.parametrize("node", ["n1", "n2", "n3"])
@@ -214,22 +218,22 @@ def test_new_features_wait_until_an_old_member_is_upgraded(
     with capturing_logs(run.cluster), closing(run.cluster):
         run.begin()
         run.put("key", 20_000)
-        assert isinstance(run.ask(_keep_versions), FeatureNotEnabled)
+        assert isinstance(_raise_level(run), FeatureNotEnabled)
         old.kill()
         run.cluster.world.run_for(3.0)  # a write to a dead leader has an unknown outcome
-        assert isinstance(run.ask(_keep_versions), FeatureNotEnabled)
+        assert isinstance(_raise_level(run), FeatureNotEnabled)
         run.put("later", 100)
         assert run.stored.keys() == {"key", "later"}
-        assert _levels(run) == {features.LEVEL_BASE}
+        assert _levels(run) == {features.LEVEL_SERVED_MIN}
 
         monkeypatch.undo()
         old.start()
         run.until(run.cluster.is_whole)
         run.cluster.world.run_for(1.0)  # until every member knows the new level
 
-        assert isinstance(run.ask(_keep_versions), Done)
+        assert isinstance(_raise_level(run), Done)
         run.until(run.cluster.is_whole)
-        assert min(_levels(run)) >= features.LEVEL_MULTIPART
+        assert _levels(run) == {features.LEVEL}
         run.check()
 
 
@@ -238,7 +242,7 @@ _RESTART_S = 5.0  # instead of ten minutes
 
 @pytest.fixture
 def mixed(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
-    """Three nodes, of which n2 reports the feature level of the first release."""
+    """Three nodes, of which n2 reports the feature level of 0.9.0."""
     monkeypatch.setattr("sos.cluster.peers.state.ABSENT_LEVEL_S", _RESTART_S)
     run = Run(PATHS["put_elsewhere"])
     _report_as_old(run.cluster.machines["n2"], monkeypatch)
@@ -267,12 +271,12 @@ def test_rebuilding_old_member_is_not_locked_out(mixed: Run, goes_down: bool) ->
         cluster.retire(old)
 
     for _ in range(4):
-        assert isinstance(mixed.ask(_keep_versions), FeatureNotEnabled)
+        assert isinstance(_raise_level(mixed), FeatureNotEnabled)
         cluster.world.run_for(0.5)
 
     cluster.machines[old.name] = old
     mixed.until(lambda: len(cluster.listed()) == 3 and cluster.is_whole())
-    assert _levels(mixed) == {features.LEVEL_BASE}
+    assert _levels(mixed) == {features.LEVEL_SERVED_MIN}
 
 
 def test_abandoned_rebuild_does_not_block_feature_upgrades_forever(mixed: Run) -> None:
@@ -280,23 +284,4 @@ def test_abandoned_rebuild_does_not_block_feature_upgrades_forever(mixed: Run) -
     mixed.cluster.retire(_wipe_until_unlisted(mixed))
     mixed.cluster.world.run_for(_RESTART_S + 1.0)
 
-    assert isinstance(mixed.ask(_keep_versions), Done)
-
-
-def test_old_node_excluded_by_a_recovery_does_not_hold_back_the_level(mixed: Run) -> None:
-    """Below level 5 the ids of lost versions would be reused, and a recovery asks for it once."""
-    cluster, survivor = mixed.cluster, mixed.cluster.machines["n1"]
-    assert survivor.core is not None
-    assert survivor.member is not None
-    rows = survivor.member.raft.members.members[:1]
-    alone = MemberList(members=rows, epoch=next_epoch(0, [survivor.node_id]))
-    survivor.core._directory.write_recovered(epoch=alone.epoch, members=encode_members(alone))
-    cluster.retire(survivor)
-    cluster.retire(cluster.machines["n3"])
-    cluster.machines["n2"].wipe()
-    cluster.world.run_for(3.0)
-
-    cluster.machines[survivor.name] = survivor
-    mixed.until(lambda: survivor.member is not None and not survivor.member.raft.is_recovering)
-
-    assert survivor.member.consensus.feature_gate.applied_level() == features.LEVEL_SERVED_MIN
+    assert isinstance(_raise_level(mixed), Done)

@@ -83,6 +83,9 @@ class Core:
     async def scrape(self) -> bytes:
         raise OSError(errno.EMFILE, "Too many open files")
 
+    def why_not_serving(self) -> str:
+        return ""
+
     async def is_ready(self) -> bool:
         raise FatalStop("a barrier met damage", exit_code=EXIT_DAMAGE)
 

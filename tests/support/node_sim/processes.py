@@ -233,6 +233,7 @@ class SimGateway:
         serving = self.loop.create_future()
         if self.number == 0:
             open_jobs(gateway, stack, Metrics(), serving)
+        await link.wait_migrated()
         self.cases = open_services(gateway, stack, ThreadPoolExecutor(2))
         serving.set_result(self.cases)
         self.parts = gateway
