@@ -363,6 +363,7 @@ _RELEASES_QUICK: Final = """
 _RELEASES_FULL: Final = """
     integration/releases/test_mirror_with_0_7_0.py
     integration/releases/test_released_interface.py
+    integration/releases/test_released_stores.py
     integration/releases/test_replay.py
     integration/releases/test_upgrade_from_0_2_0.py
     integration/releases/test_upgrade_from_0_3_0.py

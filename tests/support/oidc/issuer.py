@@ -17,16 +17,16 @@ KEYS_PATH = "/openid/v1/jwks"
 class LoopbackIssuer:
     """Serves discovery and keys in a ``with`` block. ``tls`` is a certificate and its key."""
 
-    def __init__(self, *, algorithm="RS256", tls=None, now=time.time):
+    def __init__(self, *, algorithm="RS256", tls=None, now=time.time, host="127.0.0.1"):
         self._algorithm = algorithm
         self._now = now
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), _Handler)
+        self._server = ThreadingHTTPServer((host, 0), _Handler)
         self._server.issuer = self
         if tls:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
             context.load_cert_chain(*tls)
             self._server.socket = context.wrap_socket(self._server.socket, server_side=True)
-        self.host = f"127.0.0.1:{self._server.server_port}"
+        self.host = f"{host}:{self._server.server_port}"
         self.url = f"{'https' if tls else 'http'}://{self.host}"
         self.discovery = {"issuer": self.url, "jwks_uri": self.url + KEYS_PATH}
         self.is_down = False

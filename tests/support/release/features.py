@@ -7,6 +7,7 @@ import os
 import random
 import subprocess
 import sys
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import cache
@@ -119,6 +120,7 @@ class Dataset:
     clients: Clients
     bodies: dict = field(default_factory=dict)  # by bucket, key and version id
     keys: dict = field(default_factory=dict)  # key pairs by purpose
+    content: Callable = content  # returns the body for a seed and a size
 
     def __post_init__(self):
         self.plain, self.versioned, self.locked = (
@@ -138,7 +140,7 @@ class Dataset:
         self.clients.of(node, self.keys["account"]).create_bucket(Bucket=f"{self.name}-account")
 
     def _put(self, s3, bucket, key, size=INLINE, **arguments):
-        body = content(f"{key} {len(self.bodies)}", size)
+        body = self.content(f"{key} {len(self.bodies)}", size)
         response = s3.put_object(Bucket=bucket, Key=key, Body=body, **arguments)
         self.bodies[bucket, key, response.get("VersionId", "null")] = body
         return response
@@ -238,7 +240,7 @@ class Dataset:
         s3.delete_object_tagging(Bucket=bucket, Key="copy/blob")
 
         for key in ("deleted/1", "deleted/2", "deleted/3"):
-            s3.put_object(Bucket=bucket, Key=key, Body=content(key, BLOB))
+            s3.put_object(Bucket=bucket, Key=key, Body=self.content(key, BLOB))
         s3.delete_object(Bucket=bucket, Key="deleted/1")
         batch = {"Objects": [{"Key": "deleted/2"}, {"Key": "deleted/3"}]}
         s3.delete_objects(Bucket=bucket, Delete=batch)
@@ -258,14 +260,14 @@ class Dataset:
             upload = {"Bucket": self.plain, "Key": key}
             created = s3.create_multipart_upload(**upload, ChecksumAlgorithm="CRC32", **arguments)
             upload["UploadId"] = created["UploadId"]
-            s3.upload_part(**upload, PartNumber=1, Body=content(key, size))
+            s3.upload_part(**upload, PartNumber=1, Body=self.content(key, size))
             return upload
 
         upload = begin("multipart", FULL_PART, Metadata={"parts": "2"}, Tagging="c=d")
         s3.upload_part_copy(**upload, PartNumber=2, CopySource=f"{self.plain}/blob")
         _complete(s3, upload)
         self.bodies[self.plain, "multipart", "null"] = (
-            content("multipart", FULL_PART) + self.bodies[self.plain, "blob", "null"]
+            self.content("multipart", FULL_PART) + self.bodies[self.plain, "blob", "null"]
         )
         s3.abort_multipart_upload(**begin("aborted", BLOB))
         self._unfinished = begin("unfinished", BLOB, ChecksumType="FULL_OBJECT")
@@ -377,7 +379,7 @@ class Dataset:
         s3 = self.clients.of(node)
         _complete(s3, self._unfinished)
         body = s3.get_object(Bucket=self.plain, Key="unfinished")["Body"].read()
-        assert body == content("unfinished", BLOB)
+        assert body == self.content("unfinished", BLOB)
         for bucket, key, version in self.bodies:
             if bucket == self.locked:
                 refusal = answer(s3.delete_object, Bucket=bucket, Key=key, VersionId=version)

@@ -48,6 +48,7 @@ class Identities:
         self._disabled_key = iam.create_access_key(UserName=name)["AccessKey"]
         key_id = self._disabled_key["AccessKeyId"]
         iam.update_access_key(UserName=name, AccessKeyId=key_id, Status="Inactive")
+        self.keys = {"active": self._key, "disabled": self._disabled_key}
         first = policy(self._allow("old-version"))
         second = policy(self._allow("group"), self._allow("tag/*"))
         self._policy = iam.create_policy(PolicyName=name, PolicyDocument=first)["Policy"]["Arn"]
@@ -93,7 +94,7 @@ class Identities:
             "role": assume(RoleArn=self._role, Tags=[{"Key": "team", "Value": "red"}]),
             "web": exchange(WebIdentityToken=self._issuer.token()),
         }
-        self._sessions = {kind: reply["Credentials"] for kind, reply in replies.items()}
+        self.sessions = {kind: reply["Credentials"] for kind, reply in replies.items()}
         assert answer(assume, RoleArn=self._web_role) == "AccessDenied"
         assert answer(exchange, WebIdentityToken=self._issuer.token(sub="other")) == "AccessDenied"
 
@@ -110,7 +111,7 @@ class Identities:
         assert self._describe(aws_client(node, "iam")) == self._description
         assert self._readable(node, self._key) == USER_OBJECTS
         assert not self._readable(node, self._disabled_key, "InvalidAccessKeyId")
-        readable = {kind: self._readable(node, one) for kind, one in self._sessions.items()}
+        readable = {kind: self._readable(node, one) for kind, one in self.sessions.items()}
         assert readable == {
             "user": USER_OBJECTS,
             "narrowed": {"inline"},
@@ -120,12 +121,12 @@ class Identities:
         }, readable
 
     def check_sessions_have_ended(self, node):
-        for session in self._sessions.values():
+        for session in self.sessions.values():
             assert not self._readable(node, session, "InvalidToken")
 
     def change(self, node):
         """Edit the stored records, and check the effect on a key and on a running session."""
-        iam, name, session = aws_client(node, "iam"), self._name, self._sessions["user"]
+        iam, name, session = aws_client(node, "iam"), self._name, self.sessions["user"]
         iam.set_default_policy_version(PolicyArn=self._policy, VersionId="v1")
         assert self._readable(node, session) == {"inline", "old-version", "bucket-policy"}
         iam.remove_user_from_group(GroupName=name, UserName=name)

@@ -1,0 +1,72 @@
+"""The archives of `release_fixtures.py`, by name. A name begins with its release."""
+
+from _fixture_contents import BLOB, put, record_buckets, write_basics, write_features
+from _fixture_journals import record_journals
+from _fixture_workshop import COMMITS, Workshop
+
+from sos.catalog.schema.codec import encode_formation
+from tests.support.cluster.identity import allow, aws_client, create_user, policy
+from tests.support.cluster.nodes import TestNode
+from tests.support.cluster.objects import catalog_view
+from tests.support.cluster.operator import s3_client
+from tests.support.release.fixtures import STORED_HOST, WAIT_S
+
+
+def single_node(workshop: Workshop) -> None:
+    """A cleanly stopped node with every feature, its journal, and its backups."""
+    with workshop.cluster() as cluster:
+        (node,) = cluster.nodes
+        workshop.start(cluster)
+        with catalog_view(node) as view:
+            formed = encode_formation(view.formation())
+        write_basics(node)
+        record_buckets(workshop, node, "basics", "basics")
+        if workshop.since("0.4.0"):  # This one does not compress, so it is made early.
+            workshop.sos(node, "backup", "create", workshop.directory / "encrypted-backup")
+        write_features(workshop, node)
+        if workshop.since("0.6.0"):
+            _pull_mirror(workshop, node)
+        with workshop.recording(node, "buckets") as ask:
+            names = [row["Name"] for row in ask("root", "s3", "list_buckets", {})["Buckets"]]
+        others = [name for name in names if name not in ("basics", "data-account")]
+        record_buckets(workshop, node, "buckets", *others)
+        if workshop.since("0.2.0"):
+            with workshop.recording(node, "identities") as ask:
+                ask("sos", "key", "list")
+                ask("sos", "account", "list")
+        if workshop.since("0.4.0"):
+            backup = workshop.directory / "backup"
+            workshop.sos(node, "backup", "create", backup, "--no-encryption")
+        workshop.manifest["level"] = node.status().get("level", 1)
+        assert cluster.stop_node(node, deadline_s=WAIT_S) == 0
+    record_journals(workshop, node, formed)
+
+
+def _pull_mirror(workshop: Workshop, node: TestNode) -> None:
+    """Mirror the versioned bucket ``pulled``, whose source denies the key ``secret`` to a user."""
+    with workshop.cluster(directory=workshop.scratch / "source") as site:
+        (source,) = site.nodes
+        workshop.start(site)
+        s3 = s3_client(source)
+        s3.create_bucket(Bucket="pulled")
+        s3.put_bucket_versioning(Bucket="pulled", VersioningConfiguration={"Status": "Enabled"})
+        for key, size in (("open", 100), ("open", BLOB), ("secret", 100)):
+            put(s3, "pulled", key, size, Tagging="a=b")
+        reads = allow("s3:GetObject", "arn:aws:s3:::pulled/*")
+        user, _ = create_user(aws_client(source, "iam"), "app", reads)
+        _, key = create_user(aws_client(node, "iam"), "app", reads)
+        workshop.credentials["app"] = [key["AccessKeyId"], key["SecretAccessKey"]]
+        denial = reads | {"Effect": "Deny", "Resource": "arn:aws:s3:::pulled/secret"}
+        s3.put_bucket_policy(Bucket="pulled", Policy=policy(denial | {"Principal": {"AWS": user}}))
+        site.stop_node(source, deadline_s=WAIT_S)
+        source.host = STORED_HOST
+        workshop.start(site)
+        workshop.sos(node, "mirror", "add", "pulled", "--from", source.endpoint)
+        workshop.sos(node, "mirror", "wait", "pulled", "--timeout", f"{WAIT_S}s")
+    with workshop.recording(node, "mirror") as ask:
+        assert ask("root", "s3", "put_object", {"Bucket": "pulled", "Key": "x"}) == "AccessDenied"
+        for name in ("open", "secret") if workshop.since("0.7.0") else ():
+            ask("app", "s3", "get_object", {"Bucket": "pulled", "Key": name})
+
+
+MAKERS = dict.fromkeys(COMMITS, single_node)
