@@ -4,13 +4,11 @@ The status is not such evidence: a disk may have failed a moment ago, or hours a
 down. Each remaining member must therefore complete two kinds of synced write that began after the
 request.
 
-First, the member applies a new log entry that changes nothing. A member of any release does that,
-and only after it has synced the entry. Second, a member that supports feature level 21 writes to
-each of its blob directories. It also samples the sizes of its files if it has not done so since its
-start (``write_checks``).
+First, the member applies a new log entry that changes nothing, which it does only after it has
+synced the entry. Second, it writes to each of its blob directories. It also samples the sizes of
+its files if it has not done so since its start (``write_checks``).
 
-Neither write raises the cluster's level. The pure ``reasons_not_to_stop`` then decides, and treats
-the members without evidence as failed.
+The pure ``reasons_not_to_stop`` then decides, and treats the members without evidence as failed.
 """
 
 import asyncio
@@ -19,7 +17,6 @@ from typing import Any, Final
 
 from sos.base.disk_health import write_check_s_max
 from sos.base.errors import OutcomeUnknown, Unavailable
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.timing.shared_runs import SharedRuns
 from sos.catalog.schema.commands import RaiseGcWatermark
 from sos.catalog.schema.model import NodeId
@@ -61,7 +58,6 @@ class StopChecks:
         writes = {
             row.node: asyncio.create_task(checks.ask(NodeId(row.node)))
             for row in _other_reachable_members(status.members, name)
-            if _takes_write_checks(row)
         }
         try:
             # The test writes can put a member behind for a moment, for example while its disk spins
@@ -113,11 +109,6 @@ def _other_reachable_members(rows: list[MemberStatus], name: str) -> list[Member
     return [row for row in rows if row.is_listed and row.reachable and row.name != name]
 
 
-def _takes_write_checks(row: MemberStatus) -> bool:
-    """Return whether the member's release supports write checks. An unknown one is assumed to."""
-    return row.level is None or row.level >= LEVEL_TRUSTED_TIME
-
-
 def _has_evidence(row: MemberStatus, index: int | None, results: Mapping[str, bool]) -> bool:
     """Return whether the member has completed the test writes that it can have completed.
 
@@ -127,4 +118,4 @@ def _has_evidence(row: MemberStatus, index: int | None, results: Mapping[str, bo
     has_written = results.get(row.node, False)
     if index is None:
         return has_written
-    return (row.applied_index or 0) >= index and (has_written or not _takes_write_checks(row))
+    return (row.applied_index or 0) >= index and has_written

@@ -86,14 +86,12 @@ class RootKeySync:
     def is_valid(self, access_key: str) -> bool:
         """Whether this node's catalog has ``access_key`` as its root key, and not revoked.
 
-        An empty id stands for the first root key: release 0.2.0 accepts no other, and sends no id.
         A node's data directory may sign in place of a revoked root key.
         """
         root = self._stored()
         if access_key == DIRECTORY_SIGNER:
             return not root.enabled
-        signer = access_key or self._member.record.root_access_key
-        return root.enabled and root.access_key == signer
+        return root.enabled and root.access_key == access_key
 
     def warnings(self) -> list[str]:
         with suppress(Unavailable):  # The rest of the status is still worth reporting.

@@ -2,6 +2,6 @@
 
 From the socket upwards: ``dialer`` connects, ``stream`` adds TLS, ``frames`` splits the bytes, and
 ``handshake`` exchanges the nodes' identities or a reason from ``refusals``. ``credentials`` holds
-the TLS contexts and decides which connections a node admits. ``plain`` has the legacy protocols,
-which predate TLS between nodes and also serve `--node-tls off`.
+the TLS contexts and decides which connections a node admits. ``plain`` has the protocols of
+`--node-tls off`.
 """

@@ -30,17 +30,17 @@ class NodeCredentials:
 
     @property
     def is_tls_enabled(self) -> bool:
-        """Whether this node dials and accepts TLS. Otherwise it has only the legacy handshake."""
+        """Whether this node dials and accepts TLS. Otherwise it has only the plain handshake."""
         return self._state.is_enabled
 
     @property
     def allows_plain(self) -> bool:
-        """Whether a connection may use a legacy handshake, without TLS."""
+        """Whether a connection may use a plain handshake, without TLS."""
         return not self._state.is_required
 
     @property
     def cluster_key(self) -> bytes:
-        """The key for the legacy handshakes, spelled as the operator gave it."""
+        """The key in use, spelled as the operator gave it."""
         return self._state.keys[0]
 
     def client_context(self) -> ssl.SSLContext:

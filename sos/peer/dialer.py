@@ -1,4 +1,4 @@
-"""Opens a connection to a peer: with TLS first, and without it only to a peer that has none."""
+"""Opens a connection to a peer: with TLS first, and without it only if the peer has TLS off."""
 
 import asyncio
 import socket
@@ -19,7 +19,8 @@ async def dial[Connection](
 ) -> Connection:
     """Run ``handshake`` with TLS, and again without TLS if it raises NoTlsAnswer.
 
-    Anyone on the network can cause NoTlsAnswer. A legacy handshake therefore states under its
+    The second attempt lets the members of a running cluster switch TLS on one at a time.
+    Anyone on the network can cause NoTlsAnswer. A plain handshake therefore states under its
     MAC whether each side has TLS, and fails if both do.
 
     Raises: NoTlsAnswer if the cluster requires TLS, and whatever the two functions raise.

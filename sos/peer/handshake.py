@@ -30,8 +30,7 @@ from sos.base.packing import PackingError, pack, unpack
 from sos.base.wire import Extensible, Id, Node
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
-VERSION: Final = 3  # Versions 1 and 2 are the legacy protocols without TLS.
-VERSION_LOWEST: Final = 3
+VERSION: Final = 3  # Versions 1 and 2 are those without TLS.
 MESSAGE_BYTES_MAX: Final = 2 * KIB
 ANY_NAME: Final = ""  # The dialed name for a join address, where any node may answer.
 _CLAIM_FIELDS_MIN: Final = 8
@@ -84,7 +83,7 @@ def encode(port: Port, message: Message) -> tuple[Kind, bytes]:
     """Return the frame type and the payload of ``message``."""
     match message:
         case Claim():
-            return Kind.CLAIM, pack([port.value, VERSION_LOWEST, VERSION, *astuple(message)])
+            return Kind.CLAIM, pack([port.value, VERSION, VERSION, *astuple(message)])
         case Refusal():
             reason = message.reason[:_REASON_CHARS_MAX]
             return Kind.REFUSAL, pack([message.code.value, message.detail, message.node, reason])
@@ -111,7 +110,7 @@ def decode(port: Port, kind: int, payload: bytes | memoryview) -> Message:
                     f"the address is the {port.value} port of sos: the node port is the one below "
                     "the blob port",
                 )
-            common_version(lowest, highest, own=(VERSION_LOWEST, VERSION))
+            check_version(lowest, highest, own=VERSION)
             if len(rest) >= _CLAIM_FIELDS_MIN:
                 with suppress(ValidationError):
                     return convert(rest, Claim, builtin_types=(bytes,))
@@ -123,17 +122,12 @@ def decode(port: Port, kind: int, payload: bytes | memoryview) -> Message:
     raise HandshakeFailed(RefusalCode.NOT_A_NODE)
 
 
-def common_version(lowest: int, highest: int, *, own: tuple[int, int]) -> int:
-    """Return the highest version in both the peer's range and ``own``. Raises: HandshakeFailed."""
-    common = min(highest, own[1])
-    if common < max(lowest, own[0]):
+def check_version(lowest: int, highest: int, *, own: int) -> None:
+    """Raise HandshakeFailed unless the peer's range of versions includes ``own``."""
+    if not lowest <= own <= highest:
+        theirs = f"{highest}" if lowest == highest else f"{lowest} to {highest}"
         raise HandshakeFailed(
             RefusalCode.OTHER_VERSION,
-            f"it speaks version {_range(lowest, highest)} of the node protocol, this node version "
-            f"{_range(*own)}: upgrade the older node through a release that supports both",
+            f"it speaks version {theirs} of the node protocol, this node version {own}: upgrade "
+            "the older node",
         )
-    return common
-
-
-def _range(lowest: int, highest: int) -> str:
-    return f"{highest}" if lowest == highest else f"{lowest} to {highest}"

@@ -128,8 +128,7 @@ class Refusal(Struct, frozen=True, kw_only=True):
     ``detail`` depends on the code. For a stale connection it is the number that the dialer must
     exceed, and for an epoch mismatch it is the later epoch. For ``OLD_BOOT`` and ``REMOVED`` it is
     1 if the refusing node is serving without the refused one. ``node`` is the refusing node, or ""
-    from a release that does not send it. ``reason`` replaces the code's text, and is sent only
-    over TLS.
+    if its identity is not at issue. ``reason`` replaces the code's text, and is sent only over TLS.
     """
 
     code: RefusalCode

@@ -1,4 +1,4 @@
-"""The byte stream between two nodes: TLS, or plain TCP for the legacy protocols.
+"""The byte stream between two nodes: TLS, or plain TCP with `--node-tls off`.
 
 The stream drives ``ssl.SSLObject`` itself. The event loop's TLS transport cannot choose by the
 first byte, keeps large buffers for each unauthenticated connection, and does not exist in the
@@ -25,7 +25,7 @@ from sos.peer.refusals import HandshakeFailed, RefusalCode
 
 Buffer = bytes | bytearray | memoryview
 
-# The content types of TLS records (RFC 8446 5.1). No legacy handshake starts with one of them.
+# The content types of TLS records (RFC 8446 5.1). No plain handshake starts with one of them.
 _ALERT: Final = 21
 _HANDSHAKE: Final = 22
 _HANDSHAKE_BYTES_MAX: Final = 64 * KIB  # Enough for a long certificate chain.
@@ -259,7 +259,7 @@ class PeerStream(asyncio.BufferedProtocol, asyncio.Transport):
             self._handshake_bytes = 1
             self._start_tls()
         elif byte == _HANDSHAKE:
-            self.abort()  # The dialer then falls back to a legacy handshake.
+            self.abort()  # The dialer then falls back to a plain handshake.
         elif self._refuses_plain and not self._credentials.allows_plain:
             self._fail(HandshakeFailed(RefusalCode.TLS_REQUIRED))
         else:

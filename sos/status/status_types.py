@@ -6,7 +6,7 @@ and every field that a release may omit has a default.
 """
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 from msgspec import Struct
@@ -26,23 +26,6 @@ from sos.status.clock_types import ClockStatus, DoubtedJump
 from sos.status.drive_types import DriveStatus
 from sos.status.migration import MigrationStatus
 from sos.status.mirror_types import MirrorStatus, RemoteMirror
-
-_ROW_FIELDS_SINCE_0_5_0: Final = (
-    "role",
-    "zone",
-    "out",
-    "replica_count",
-    "replica_bytes",
-    "balance",
-    "storage",
-    "awaits_fragments",
-    "rebuild_bytes",
-    "comparison_steps",
-    "compared_at_ms",
-    "disk_stalled",
-    "only_blob_disk_stalled",
-    "brokers_without_library",
-)
 
 
 class ResyncProgress(Struct, frozen=True, kw_only=True):
@@ -202,8 +185,8 @@ class LeaderTable(Struct, frozen=True, kw_only=True):
     waiting: list[WaitingNode] | None = None
     warnings: list[str] | None = None
     risk: list[int | None] | None = None  # The pair (blobs at risk, unreachable blobs).
-    replication: ReplicationStatus | None = None  # Earlier releases omit it without an index.
-    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
+    replication: ReplicationStatus | None = None
+    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``.
 
 
 class DiskStatus(Struct, frozen=True, kw_only=True):
@@ -406,7 +389,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     tolerance: FailureTolerance | None = None
     storage: StorageReport | None = None  # The report of the node that answered.
     survives_disk_loss: bool | None = None  # Whether any one disk can be lost without losing data.
-    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
+    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``.
     history: HistoryStatus = HistoryStatus()
     drives: list[DriveStatus] = []  # Empty unless this is a store on several drives.
     advice: str = ""  # What to do about the most urgent drive, or else the first warning.
@@ -465,7 +448,7 @@ class UnformedStatus(Struct, frozen=True, kw_only=True):
     health: str = "unavailable"
     used_bytes: None = None
     usable_bytes: None = None
-    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``, since 0.6.0.
+    coded_warnings: list[StatusWarning] = []  # The same as ``warnings``.
     drives: list[DriveStatus] = []
     advice: str = ""
 
@@ -478,16 +461,6 @@ def warnings_of(value: ClusterStatus | UnformedStatus | LeaderTable) -> list[Sta
 def to_document(value: ClusterStatus | UnformedStatus | LeaderTable) -> dict[str, Any]:
     """Convert a status or a table to plain dictionaries and lists."""
     document: dict[str, Any] = msgspec.to_builtins(value)
-    return document
-
-
-def to_released_document(table: LeaderTable) -> dict[str, Any]:
-    """Convert a table for a peer before 0.5.0, without the fields that the peer would ignore."""
-    document = to_document(table)
-    del document["replication"], document["coded_warnings"]
-    for row in document["members"] or ():
-        for name in _ROW_FIELDS_SINCE_0_5_0:
-            del row[name]
     return document
 
 

@@ -28,7 +28,6 @@ from sos.peer.plain.node_handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
-    VERSION,
     Handshake,
     SessionKeys,
 )
@@ -209,7 +208,7 @@ def _check(frame: bytes) -> None:
 
 
 def _frames(keys: SessionKeys, channel: int, *payloads: bytes) -> bytes:
-    writer, parts = SealedFrameWriter(keys.send, VERSION), list[bytes]()
+    writer, parts = SealedFrameWriter(keys.send), list[bytes]()
     for payload in payloads:
         writer.append(parts, channel, payload)
     return b"".join(parts)

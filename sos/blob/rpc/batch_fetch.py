@@ -1,8 +1,7 @@
 """Transfers many small replicas in one response, for resync.
 
 For a small blob, a separate request, thread job and fsync would cost more than the data. A blob
-that the holder cannot supply is omitted and then pulled by itself. The same happens if the holder
-runs an older release without this route.
+that the holder cannot supply is omitted and then pulled by itself.
 """
 
 import asyncio

@@ -60,7 +60,6 @@ IDLE_CONNECTIONS_MAX: Final = 32
 _DIALS_MAX: Final = 8
 
 IDLE_S_MAX: Final = 60.0  # Connections opened for a burst are closed after this idle time.
-_ASK_AGAIN_S: Final = 30.0  # A peer without put channels may have been upgraded after this time.
 
 
 class _Wait(NamedTuple):
@@ -172,7 +171,6 @@ class PeerClient:
         )
         self._failed_dials: Counter[NodeId] = Counter()
         self._channels: dict[NodeId, put_channel.PutSender] = {}
-        self._no_channel_until: dict[NodeId, float] = {}
         identity.credentials.on_change(self._close_unusable_pools)
         identity.credentials.on_change(self._close_channels)
 
@@ -254,6 +252,7 @@ class PeerClient:
         ``comparison`` token. Raises: PeerUnreachable, PeerRefused.
         """
         query = f"after={after.hex()}&" if after is not None else ""
+        # A peer of 0.9.0 reports its progress only on request.
         target = f"/inventory?{query}limit={limit}&comparison={comparison}&progress=1"
         async with self.call(peer, "GET", target, answer_s_max=_LISTING_S_MAX) as answer:
             return split_ids(await _collect(answer))
@@ -277,10 +276,11 @@ class PeerClient:
         is_resync: bool = False,
         any_of: bytes | None = None,
     ) -> AbstractAsyncContextManager[PeerAnswer]:
-        """Request ``[start, stop)`` of ``blob_id``. An older release sends its blocks untrimmed.
+        """Request ``[start, stop)`` of ``blob_id``.
 
-        ``is_resync`` marks a resync read, which the peer rate-limits. ``any_of`` is the checksum of
-        the whole blob, and allows the peer to serve intact blocks from a quarantined replica.
+        ``is_resync`` marks a resync read, which the peer rate-limits and answers with whole blocks.
+        ``any_of`` is the checksum of the whole blob, and allows the peer to serve intact blocks
+        from a quarantined replica.
 
         Raises: NotHere, Damaged, PeerUnreachable, PeerRefused.
         """
@@ -313,11 +313,10 @@ class PeerClient:
     async def put_small(self, peer: PeerAddress, blob: SmallBlob) -> None:
         """Store ``blob`` durably at ``peer``, through the put channel that all writes share.
 
-        The blob is streamed instead if the peer has no put channels, or if the channel breaks.
+        The blob is streamed instead if the channel breaks.
         Raises: PeerUnreachable, PeerFull, PeerRefused, Damaged.
         """
-        channel = self._channel(peer)
-        if channel is not None and (outcome := await channel.put(blob)) is not None:
+        if (outcome := await self._channel(peer).put(blob)) is not None:
             _raise_for(outcome)
             return
         data = memoryview(blob.data)
@@ -384,11 +383,9 @@ class PeerClient:
         return connection.stream
 
     # --- connections ------------------------------------------------------------------------------
-    def _channel(self, peer: PeerAddress) -> put_channel.PutSender | None:
+    def _channel(self, peer: PeerAddress) -> put_channel.PutSender:
         channel = self._channels.get(peer.node)
         if channel is None or channel.is_closed:
-            if asyncio.get_running_loop().time() < self._no_channel_until.get(peer.node, 0):
-                return None
             channel = self._channels[peer.node] = put_channel.PutSender(
                 partial(self._open_channel, peer),
                 partial(self.suspect, peer, down=True),
@@ -396,17 +393,16 @@ class PeerClient:
             )
         return channel
 
-    async def _open_channel(self, peer: PeerAddress) -> BlobConnection | None:
+    async def _open_channel(self, peer: PeerAddress) -> BlobConnection:
         head = RequestHead(method="GET", target=put_channel.ROUTE, has_body=False)
         try:
             connection, answer = await self._begin(peer, head, _Wait(PEER_DEAD_S))
         except FrameError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
-        if answer.status is Status.OK:
-            return connection
-        self._keep(peer.node, connection)
-        self._no_channel_until[peer.node] = asyncio.get_running_loop().time() + _ASK_AGAIN_S
-        return None
+        if answer.status is not Status.OK:
+            connection.abort()
+            raise PeerRefused(f"{peer.node} does not serve {put_channel.ROUTE}: {answer.text}")
+        return connection
 
     def _close_channels(self) -> None:
         for channel in self._channels.values():
@@ -434,9 +430,7 @@ class PeerClient:
         except FrameError as error:
             raise PeerUnreachable(f"{peer.node}: {error}") from error
         finally:
-            # An older release waits for a body even after rejecting it, and would mistake the next
-            # request for that body.
-            if is_good and (answer.status is Status.ACCEPTED or not head.has_body):
+            if is_good:
                 self._keep(peer.node, connection)
             else:
                 connection.abort()

@@ -20,7 +20,7 @@ from sos.blob.store.buffers import aligned_buffer
 from sos.net.tcp import TCP_KEEPIDLE
 from sos.peer.credentials import NodeCredentials
 from sos.peer.frames import FRAME_HEAD, FrameError, FrameReader, encode_frame
-from sos.peer.plain import blob as legacy
+from sos.peer.plain import blob as plain
 from sos.peer.refusals import HandshakeFailed
 from sos.peer.stream import NoTlsAnswer, PeerStream, Role
 
@@ -64,7 +64,7 @@ class BlobConnection(asyncio.BufferedProtocol):
         """A long frame counts in ``ledger`` until it is read. The owner must ``discard_input``."""
         self.stream = PeerStream(self, credentials, role=role)
         self.slowdown: Final = slowdown
-        self.seals: legacy.Seals | None = None  # Only a connection without TLS has MACs.
+        self.seals: plain.Seals | None = None  # Only a connection without TLS has MACs.
         self._credentials = credentials
         self._role = role
         self._ledger = ledger
@@ -136,8 +136,8 @@ class BlobConnection(asyncio.BufferedProtocol):
             return
         if kind in FRAME_KINDS:
             raise FrameError("a request before the handshake")
-        if legacy.is_core_hello(kind, length):  # Other unauthenticated clients get no reply.
-            self.write_frame(legacy.Kind.REFUSED, legacy.WRONG_PORT)
+        if plain.is_core_hello(kind, length):  # Other unauthenticated clients get no reply.
+            self.write_frame(plain.Kind.REFUSED, plain.WRONG_PORT)
         if kind not in _HANDSHAKE_KINDS or length > HEAD_BYTES_MAX:
             raise FrameError("not a frame of the blob protocol")
         if len(self._received) >= _HANDSHAKE_FRAMES_MAX:
@@ -181,7 +181,7 @@ class BlobConnection(asyncio.BufferedProtocol):
         self._received_bytes -= len(payload)
         return kind, bytes(payload)
 
-    def trust(self, seals: legacy.Seals | None) -> None:
+    def trust(self, seals: plain.Seals | None) -> None:
         """Mark the handshake as complete, which allows requests and bodies. Raises: FrameError."""
         assert (seals is None) == self.stream.is_tls
         if self._received:

@@ -57,9 +57,6 @@ class PeerExchange:
                 self._connection.write_control(Frame.ANSWER, encode_answer(head))
             timer = loop.call_later(_PROGRESS_S, report, current)
 
-        if "progress" not in self.query:  # An older release would reject the status.
-            yield
-            return
         timer = loop.call_later(_PROGRESS_S, report, position())
         try:
             yield

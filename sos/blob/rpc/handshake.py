@@ -1,6 +1,6 @@
 """Both sides of the blob port's handshake, and its identity rules.
 
-With TLS, the client sends the claim of ``sos.peer.handshake``. Without TLS, the legacy handshake
+With TLS, the client sends the claim of ``sos.peer.handshake``. Without TLS, the plain handshake
 in ``sos.peer.plain.blob`` carries the same facts.
 """
 
@@ -12,10 +12,10 @@ from msgspec import Struct
 from sos.base.timing.clock import IdSource
 from sos.blob.rpc.connection import BlobConnection
 from sos.catalog.schema.model import NodeId
-from sos.config.cluster_key import KeyRing
+from sos.config.cluster_key import key_spellings
 from sos.peer.credentials import NodeCredentials
 from sos.peer.handshake import Acceptance, Claim, Message, Port, decode, encode
-from sos.peer.plain import blob as legacy
+from sos.peer.plain import blob as plain
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
 Admit = Callable[[NodeId], str | None]
@@ -28,14 +28,6 @@ class PeerIdentity:
         self.cluster_id = cluster_id
         self.node = node
         self.credentials = credentials
-        self._keys = KeyRing(credentials.cluster_key)
-
-    @property
-    def keys(self) -> KeyRing:
-        """The spellings of the current cluster key, for the legacy handshake."""
-        if self._keys.spellings[0] != self.credentials.cluster_key:
-            self._keys = KeyRing(self.credentials.cluster_key)
-        return self._keys
 
 
 class PeerAddress(Struct, frozen=True, kw_only=True):
@@ -51,14 +43,15 @@ async def greet(
     """Run the client's side. Raises: HandshakeFailed, NoTlsAnswer, PeerUnreachable, FrameError."""
     await connection.established()
     if not connection.stream.is_tls:
-        hello = legacy.Hello(
-            nonce=ids.random_bytes(legacy.NONCE_BYTES),
+        hello = plain.Hello(
+            nonce=ids.random_bytes(plain.NONCE_BYTES),
             cluster_id=identity.cluster_id,
             sender=identity.node,
             receiver=receiver,
             has_tls=identity.credentials.is_tls_enabled,
         )
-        connection.trust(await legacy.greet(connection, hello, identity.keys))
+        spellings = key_spellings(identity.credentials.cluster_key)
+        connection.trust(await plain.greet(connection, hello, spellings))
         return
     _send(connection, Claim(node=identity.node, cluster_id=identity.cluster_id, wanted=receiver))
     match decode(Port.BLOB, *await connection.read_handshake()):
@@ -83,10 +76,10 @@ async def receive(
     if connection.stream.is_tls:
         sender = await _receive_claim(connection, identity, admit)
     else:
-        sender, seals = await legacy.receive(
+        sender, seals = await plain.receive(
             connection,
-            identity.keys,
-            nonce=ids.random_bytes(legacy.NONCE_BYTES),
+            identity.credentials.plain_keys[0],
+            nonce=ids.random_bytes(plain.NONCE_BYTES),
             has_tls=identity.credentials.is_tls_enabled,
             check_receiver=partial(_check_receiver, identity),
             check_sender=partial(_check_sender, admit),

@@ -46,7 +46,7 @@ class Status(IntEnum):
     """Response statuses, numbered as in HTTP."""
 
     ACCEPTED = 100  # The client may send the body.
-    PROCESSING = 102  # The work has advanced. Only a request with progress=1 gets these.
+    PROCESSING = 102  # The work has advanced.
     OK = 200
     BAD_REQUEST = 400
     NOT_HERE = 404

@@ -5,8 +5,7 @@ receiver reports each blob's outcome in a STORED frame, in any order. While it o
 sends empty STORED frames, so that the sender can tell a slow disk or link from a dead peer.
 
 A PUT frame is ``[number, id, CRC64NVME]``, and a BLOB frame has that checksum and the data. A
-STORED frame lists ``[number, status, text]``. If the channel closes, or an older release rejects
-the route, the blobs are streamed instead.
+STORED frame lists ``[number, status, text]``. If the channel closes, the blobs are streamed.
 """
 
 import asyncio
@@ -48,12 +47,11 @@ class PutSender:
 
     def __init__(
         self,
-        connect: Callable[[], Awaitable[BlobConnection | None]],
+        connect: Callable[[], Awaitable[BlobConnection]],
         on_silence: Callable[[], None],
         *,
         slowdown: Slowdown,
     ) -> None:
-        """``connect`` returns None if the peer has no put channels."""
         self.is_closed = False
         self._slowdown = slowdown
         self._on_silence = on_silence
@@ -102,10 +100,9 @@ class PutSender:
         if not self._waiting:
             self.close()
 
-    async def _run(self, connect: Callable[[], Awaitable[BlobConnection | None]]) -> None:
+    async def _run(self, connect: Callable[[], Awaitable[BlobConnection]]) -> None:
         try:
-            if (connection := await connect()) is not None:
-                await self._use(connection)
+            await self._use(await connect())
         except Unavailable as error:
             self.close(error)
         finally:

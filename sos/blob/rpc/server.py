@@ -13,7 +13,7 @@ Routes (the targets of REQUEST frames)::
     GET    /inventory?after=ID&limit=N
                         Returns 16-byte ids in ascending order. With comparison=TOKEN, no
                         gateway uses a scan older than the first request with that token.
-                        With progress=1, PROCESSING responses come while the scan advances.
+                        PROCESSING responses come while the scan advances.
     POST   /pin         Pins the ids in the body for 30 s. Returns those that are present.
     GET    /ping
     GET    /puts        Turns the connection into a put channel (``put_channel``).
@@ -392,7 +392,7 @@ class PeerServer:
     async def _inventory(self, exchange: PeerExchange) -> None:
         after = _blob_id(exchange.query.get("after", ""))
         limit = min(_number(exchange.query.get("limit"), INVENTORY_LIMIT_MAX), INVENTORY_LIMIT_MAX)
-        comparison = exchange.query.get("comparison", "")  # An older release sends no token.
+        comparison = exchange.query.get("comparison", "")
         if limit <= 0 or (after is None and exchange.query.get("after")):
             await exchange.answer(Status.BAD_REQUEST, "malformed inventory query")
             return

@@ -3,12 +3,9 @@
 import os
 import threading
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
-from sos.blob.store.layout import TEMPORARY
-from sos.cluster.disks.enrolment import marker_if_readable
-from sos.host.filesystem import files, lookup
+from sos.host.filesystem import files
 
 IN_USE: Final = "is in use by a running node: stop that node, or use another directory"
 
@@ -60,15 +57,6 @@ class DiskLock:
 
 def is_locked(path: str) -> bool:
     """Whether any process, including this one, holds the disk. An unusable path is not locked."""
-    marker = marker_if_readable(path)
-    paths = [path]
-    if marker is not None and not marker.owner:
-        with suppress(OSError):  # In 0.5.0, only the gateways hold locks on a disk.
-            paths += map(str, lookup.glob(Path(path, TEMPORARY), "*.lock"))
-    return any(map(_has_holder, paths))
-
-
-def _has_holder(path: str) -> bool:
     try:
         descriptor = _open_locked(path, may_write=False)
     except OSError:

@@ -9,7 +9,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from sos.base.errors import Conflict, NotFound, Unavailable
-from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.base.timing.clock import IdSource
 from sos.base.timing.ticks import until_tick_s
@@ -21,7 +20,6 @@ from sos.cluster.disks.moves import DiskMoves, count_blobs
 from sos.cluster.disks.ownership import Ownership
 from sos.cluster.disks.probe import TAKEN_OVER, in_thread
 from sos.cluster.disks.survey import follow_swapped_mounts, read_markers
-from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.schedulers.jobs import Jobs
 from sos.config.blob_dirs import BLOB_DIRS_MAX, is_same_path
 from sos.host.storage.disk_usage import DiskState, DiskUsage, one_per_file_system
@@ -39,7 +37,6 @@ class NodeDisks:
         self,
         monitor: DiskMonitor,
         jobs: Jobs,
-        feature_gate: FeatureGate,
         *,
         ids: IdSource,
         on_change: Callable[[], None],
@@ -47,7 +44,6 @@ class NodeDisks:
         """``on_change`` is called after a disk has entered or left service."""
         self.monitor: Final = monitor
         self._moves = DiskMoves(monitor, jobs)
-        self._feature_gate = feature_gate
         self._ids = ids
         self._on_change = on_change
         self._seen_changes = monitor.changes
@@ -128,13 +124,7 @@ class NodeDisks:
                 return self._row_of(path)
             if self._disk_at(path) is not None:
                 await self._follow_swap()
-            gate = self._feature_gate
             before = self._disk_at(path)
-            if (
-                not before
-                and max(gate.applied_level(), gate.supported_level()) < LEVEL_TRANSACTIONS
-            ):
-                raise Conflict("several disks need sos 0.5.0 on every member: finish the upgrade")
             if before is None and len(monitor.record.disks) >= BLOB_DIRS_MAX:
                 raise Conflict(f"a node has at most {BLOB_DIRS_MAX} blob disks")
             try:

@@ -33,7 +33,7 @@ class DiskReport(Struct, frozen=True, kw_only=True):
     - ``is_hung``: a gateway's disk I/O has outlasted its deadline, whatever ``sync_s`` says.
     - ``wait_s``: the longest recent or unfinished call of the core or a gateway, or 0 if short.
     - ``unfinished_s``: the age of the core's oldest unfinished call, or 0 if short.
-    - ``finished_s``: the core's longest recent finished call, or 0 if short or before 0.9.0.
+    - ``finished_s``: the core's longest recent finished call, or 0 if it was short.
     - ``room``: the space for an upload, or None if it is ample or before 0.10.0.
     """
 

@@ -58,11 +58,6 @@ class Change:
     role: Role | None = None
     lost: int = field(default=0, compare=False)
 
-    @property
-    def needs_roles(self) -> bool:
-        """Whether a release without roles would misunderstand this change."""
-        return self.action in (Action.PROMOTE, Action.DEMOTE) or self.role is Role.STORAGE
-
     def __str__(self) -> str:
         added = f"{self.new}=" if self.new else ""
         joint = "=" if self.action is Action.ADD else " "

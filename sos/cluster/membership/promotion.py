@@ -20,7 +20,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from sos.base.features import LEVEL, LEVEL_BASE, LEVEL_TRANSACTIONS
+from sos.base.features import LEVEL_BASE
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
@@ -33,7 +33,6 @@ from sos.raft.member_list import MemberList
 from sos.raft.messages import MEMBERS_MAX
 from sos.shared.redundancy import Scheme, write_quorum
 from sos.status.capacity_types import MoveProgress
-from sos.status.terms import ROLES_NEED_UPGRADE
 
 # The leader checks a learner on every Raft tick once it is at most this many entries behind.
 _NEAR_ENTRIES: Final = 1000
@@ -117,7 +116,6 @@ class LeaderView(Struct, frozen=True, kw_only=True):
     # Nodes that the leader dials without success, by name.
     absent: Mapping[str, Absent] = {}
     level: int = LEVEL_BASE  # The feature level that a candidate must support.
-    supported_level: int = LEVEL  # The highest feature level that every member supports.
     # The master keys in use that each node lacks. None if the node has not reported its keys yet.
     missing_master_keys: Mapping[NodeId, tuple[str, ...] | None] = {}
     disk_low: frozenset[NodeId] = frozenset()  # Nodes that accept no blobs.
@@ -348,11 +346,6 @@ def promote(candidate: JoinCandidate, situation: LeaderView, role: Role | None =
     if candidate.level < situation.level:
         return _wait_for_upgrade(candidate)
     role = returning_role(name, situation) or role or candidate.role
-    if (
-        role is Role.STORAGE
-        and min(situation.supported_level, candidate.level) < LEVEL_TRANSACTIONS
-    ):
-        return Wait(reason=f"{name} is not admitted: {ROLES_NEED_UPGRADE}", needs_operator=True)
     if len(members.members) >= MEMBERS_MAX:
         return Wait(
             reason=f"{name} is not admitted: a cluster has at most {MEMBERS_MAX} members",

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from sos.base.failpoints import hit
-from sos.base.features import LEVEL, LEVEL_BASE
+from sos.base.features import LEVEL_BASE
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.reporting.telemetry import log
@@ -61,13 +61,11 @@ class MembershipReconciler:
         awaits_fragments: Callable[[NodeId], bool],
         away_s_min: float,
         level: Callable[[], int] = lambda: LEVEL_BASE,
-        supported_level: Callable[[], int] = lambda: LEVEL,
     ) -> None:
         """Create the reconciler.
 
         ``views`` returns the replica state of the members and learners. ``level`` returns the
-        feature level that a candidate must support, and ``supported_level`` the highest one that
-        every member supports.
+        feature level that a candidate must support.
         """
         self._node = node
         self._raft = raft
@@ -85,7 +83,6 @@ class MembershipReconciler:
         self._is_proposing = False
         self._away_s_min = away_s_min
         self._level = level
-        self._supported_level = supported_level
         self._is_step_imminent = False
         self._logged_reason = ""
         self._clock = clock
@@ -176,7 +173,6 @@ class MembershipReconciler:
             relocated=self._discovery.relocated.known(),
             absent=self._discovery.absent(),
             level=self._level(),
-            supported_level=self._supported_level(),
             missing_master_keys=self._missing_master_keys(),
             disk_low=frozenset(view.node for view in views if view.is_disk_low),
             disk_full=frozenset(node for node, disk in disks.items() if disk and disk.is_full),

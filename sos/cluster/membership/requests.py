@@ -6,7 +6,6 @@ from typing import Any, Final
 
 from msgspec.structs import asdict
 
-from sos.base.features import LEVEL, LEVEL_TRANSACTIONS
 from sos.base.names.node_id import name_of
 from sos.catalog.schema.model import NodeId
 from sos.cluster.membership.change_types import (
@@ -24,8 +23,6 @@ from sos.net.address import parse_address
 from sos.net.resolver import Resolved, Resolver
 from sos.raft.member_list import MemberList
 from sos.raft.node import RaftNode
-from sos.raft.transport.identity_probe import UNKNOWN_NODE
-from sos.status.terms import ROLES_NEED_UPGRADE
 
 _RESPONSE_S_MAX: Final = 5.0  # The read barrier may have to wait for an election.
 _LOOK_UP_S_MAX: Final = 3.0
@@ -62,7 +59,6 @@ class ChangeRequests:
         running: Callable[[], MemberList],
         probe_identity: Callable[[Resolved], Awaitable[str | None]],
         is_valid_root: Callable[[str], bool] = lambda _: True,
-        reported_level: Callable[[], int] = lambda: LEVEL,
     ) -> None:
         """Create the handler.
 
@@ -71,7 +67,6 @@ class ChangeRequests:
           receives no log.
         - ``running``: the members that are connected to this node.
         - ``probe_identity``: see ``NodeTransport.probe_identity``.
-        - ``reported_level``: the lowest feature level that a member has reported.
         """
         self._raft = raft
         self._changes = changes
@@ -80,7 +75,6 @@ class ChangeRequests:
         self._removed = removed
         self._claimed_leader = claimed_leader
         self._running = running
-        self._reported_level = reported_level
         self._probe_identity = probe_identity
         self._waiting: dict[int, Answered] = {}
         self._count = 0
@@ -88,14 +82,14 @@ class ChangeRequests:
         # yet that the key was revoked.
         self._is_valid_root = is_valid_root
 
-    async def ask(self, document: object, access_key: str = "") -> dict[str, Any]:
+    async def ask(self, document: object, access_key: str) -> dict[str, Any]:
         """Submit a change, and return the leader's response as the admin API's JSON document.
 
         ``access_key`` is the root key that signed the request. Raises: ValueError.
         """
         change = parse_change(document)
         answer = self._own_removal(change) or await self._check_move_target(change)
-        answer = answer or self._check_level(change) or await self._ask_leader(change, access_key)
+        answer = answer or await self._ask_leader(change, access_key)
         # This node may have been removed meanwhile, which closes every connection.
         answer = self._own_removal(change) or answer
         return {
@@ -120,16 +114,6 @@ class ChangeRequests:
         if change.action not in (Action.REMOVE, Action.REPLACE):
             return None
         return ChangeResponse(state=ChangeState.DONE, reason=f"{change.name} is not a member")
-
-    def _check_level(self, change: Change) -> ChangeResponse | None:
-        """Refuse a change that needs roles unless every member supports them.
-
-        The receiving node checks this, because a leader of an older release would drop the request
-        or add a voter.
-        """
-        if change.needs_roles and self._reported_level() < LEVEL_TRANSACTIONS:
-            return ChangeResponse(state=ChangeState.REFUSED, reason=ROLES_NEED_UPGRADE)
-        return None
 
     async def _check_move_target(self, change: Change) -> ChangeResponse | None:
         """Return a refusal if ``change`` moves a member to an unusable address.
@@ -168,7 +152,7 @@ class ChangeRequests:
         if member is None or member.address == change.address:
             return None
         node = await self._probe_identity(resolved)
-        if node in (member.node, UNKNOWN_NODE):
+        if node == member.node:
             return None
         responder = (
             "nothing" if node is None else node or "something that is no node of this cluster"

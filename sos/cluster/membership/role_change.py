@@ -2,17 +2,12 @@
 
 One entry changes one role, so Raft sees one voter added or removed. Blobs are not affected, because
 every member stores them. See docs/internals/raft.md, "Roles".
-
-The first list with a storage node raises the catalog to feature level 9. A node with `--role
-storage` requests admission in a field that older leaders ignore, so they do not add it as a voter
-by themselves.
 """
 
 from typing import Final
 
 from msgspec import Struct
 
-from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.catalog.schema.model import Member, NodeId
@@ -26,7 +21,6 @@ from sos.cluster.membership.promotion import (
 )
 from sos.cluster.time.clocks import unchecked_clocks
 from sos.raft.member_list import MemberList
-from sos.status.terms import ROLES_NEED_UPGRADE
 
 # A node that is further behind would stall the commits that need it.
 _NEAR_ENTRIES: Final = 1000
@@ -88,8 +82,6 @@ def _demote(member: Member, proposed: MemberList, situation: LeaderView) -> Step
     name = member.name
     if not proposed.voters:
         return Refusal(reason=f"{name} is the last voter: `sos member promote` another node first")
-    if situation.supported_level < LEVEL_TRANSACTIONS:
-        return Refusal(reason=ROLES_NEED_UPGRADE)
     if not situation.can_commit(proposed):
         return _no_quorum(f"without the vote of {name}", proposed, situation)
     if ahead := unchecked_clocks(situation.clocks_ms, situation.members, proposed):

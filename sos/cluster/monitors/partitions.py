@@ -40,7 +40,7 @@ class PartitionDetector:
         """Recompute the warnings.
 
         ``running`` lists the members that report to the leader, including the leader. ``reports``
-        holds their fresh connectivity reports, which older releases do not send.
+        holds their fresh connectivity reports.
         """
         now = self._clock.monotonic()
         reported = [
@@ -53,7 +53,6 @@ class PartitionDetector:
                 if other.node != member.node and other.node not in report.tried
             ]
             for member, report in reported
-            if report.tried is not None
         }
         partitioned = {
             (min(member.name, other.name), max(member.name, other.name))

@@ -6,8 +6,7 @@ from typing import Final
 
 from msgspec import structs
 
-from sos.base.features import LEVEL_PROTECTION
-from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
+from sos.catalog.rules.history.leased_snapshots import is_confirmed, leases_of
 from sos.catalog.rules.history.reads import spans_after
 from sos.catalog.schema.mirroring.mirror_leases import MirrorLease
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
@@ -61,14 +60,8 @@ def by_cluster(mirrors: list[RemoteMirror]) -> list[RemoteMirror]:
 def _describe(
     view: View, bucket: BucketRecord, cluster: str, lease: MirrorLease, now_ms: int
 ) -> RemoteMirror:
-    has_progress = view.level() >= LEVEL_PROTECTION
-    if has_progress:
-        reached_ms = lease.reached_ms
-        has_newest = is_confirmed(view, bucket, lease)
-    else:  # The oldest snapshot is the mirror's base, except during the first copy.
-        held = leased(view, bucket, [lease])
-        reached_ms = held[0].time_ms if held else bucket.created_ms
-        has_newest = len(held) == 1
+    reached_ms = lease.reached_ms
+    has_newest = is_confirmed(view, bucket, lease)
     is_current = has_newest and not any(spans_after(view, bucket.bucket_id, lease.snapshots[0]))
     lag_s = 0 if is_current else max(0, now_ms - reached_ms) // 1000 + 1
     contact_s = max(0, now_ms - lease.renewed_ms) // 1000
@@ -86,7 +79,7 @@ def _describe(
         state=state,
         lag_s=lag_s if reached_ms else None,
         contact_s=contact_s,
-        is_confirmed=has_progress,
+        is_confirmed=True,
         bucket=bucket.name,
         access_key=_key_of(view, AccessKeyId(lease.holder)),
     )

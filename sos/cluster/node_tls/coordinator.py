@@ -14,7 +14,6 @@ from collections.abc import Callable, Collection, Iterable
 from msgspec.structs import replace
 
 from sos.base.errors import Conflict, OutcomeUnknown, StartRefused, Unavailable
-from sos.base.features import LEVEL_QUOTAS
 from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
 from sos.catalog.schema.commands import AdvanceKeyRotation, Command, RequireTls
@@ -27,7 +26,6 @@ from sos.cluster.node_tls.key_state import ClusterKey
 from sos.cluster.node_tls.local import LocalTls
 from sos.cluster.peers.messages import NewClusterKey, Tls, TlsReport
 from sos.cluster.peers.state import PeerState
-from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.requests.proposer import CoreProposals
 from sos.raft.node import RaftNode
 from sos.status.status_types import NodeTlsStatus
@@ -45,7 +43,6 @@ class TlsCoordinator:
         raft: RaftNode,
         store: CatalogStore,
         peers: PeerState,
-        feature_gate: FeatureGate,
         proposals: CoreProposals,
         connected: Callable[[], Collection[str]],
         stop: Callable[[BaseException], None],
@@ -56,7 +53,6 @@ class TlsCoordinator:
         self._raft = raft
         self._store = store
         self._peers = peers
-        self._feature_gate = feature_gate
         self._proposals = proposals
         self._connected = connected
         self._stop = stop
@@ -201,16 +197,11 @@ class TlsCoordinator:
     def _can_require_tls(self) -> bool:
         """Return whether the cluster can start to require TLS.
 
-        Connected non-members must support it too, because a rebuilding member is briefly unlisted.
+        Connected non-members must use it too, because a rebuilding member is briefly unlisted.
         """
-        gate = self._feature_gate
-        members = self._raft.members.nodes
-        if len(members) == 1 and gate.applied_level() < LEVEL_QUOTAS:
-            # Requiring TLS would prevent a downgrade, and there is no connection to protect.
-            return False
-        reports = [self._peers.tls(NodeId(node)) for node in {*members, *self._connected()}]
-        is_everywhere = all(report and report.is_enabled for report in reports)
-        return is_everywhere and gate.supported_level() >= LEVEL_QUOTAS
+        nodes = {*self._raft.members.nodes, *self._connected()}
+        reports = (self._peers.tls(NodeId(node)) for node in nodes)
+        return all(report and report.is_enabled for report in reports)
 
     def _awaited(self, record: NodeTlsRecord) -> list[str]:
         """Return the names of the members that have not completed the phase."""
@@ -236,7 +227,7 @@ class TlsCoordinator:
             return view.get(NODE_TLS, None)
 
     def _reports(self) -> dict[str, TlsReport | None]:
-        """Return each member's report. A member that is down or runs an older release has none."""
+        """Return each member's report. A member that is down has none."""
         return {node: self._peers.tls(NodeId(node)) for node in sorted(self._raft.members.nodes)}
 
     async def _commit(self, command: Command) -> None:

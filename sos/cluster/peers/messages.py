@@ -26,7 +26,7 @@ from sos.cluster.health.leader_transfer import DiskReport
 from sos.cluster.peers.join_candidates import JoinCandidate
 from sos.raft.messages import MEMBERS_MAX
 from sos.status.capacity_types import StorageReport
-from sos.status.status_types import LeaderTable, to_released_document
+from sos.status.status_types import LeaderTable
 
 _ADDRESS_CHARS_MAX: Final = 300
 # An error text goes into the table, which every member receives twice a second.
@@ -109,7 +109,9 @@ class NodeReport(Message, frozen=True, tag=3):
     # The inventory generation. It rises whenever a replica may have been lost without a report. The
     # leader then compares the node's blobs with the catalog again, unless ``comparison`` is set.
     inventory_generation: int
-    level: _Level = LEVEL_BASE  # The highest feature level that the release supports.
+    # The highest feature level that the release supports. The default identifies a release that is
+    # too old to send one.
+    level: _Level = LEVEL_BASE
     # The settings that should be equal on all members, by flag.
     settings: Mapping[str, str] = {}
     # The ids of the master keys that the node is configured with, and that its catalog needs.
@@ -124,8 +126,6 @@ class NodeReport(Message, frozen=True, tag=3):
     brokers_without_library: tuple[_Text, ...] = ()
 
     def encode(self) -> bytes:
-        if self.level == LEVEL_BASE:  # The first release rejects a message with more fields.
-            return self._encode_through("inventory_generation")
         if self.brokers_without_library:
             return wire.encode(self)
         if self.has_key_command:
@@ -157,13 +157,13 @@ def _usable_key_ids(sent: object) -> list[str]:
 
 
 class Disk(Message, frozen=True, tag=16):
-    """A ``DiskReport``. It is not part of ``NodeReport``, which the first release must accept."""
+    """A ``DiskReport``."""
 
     sync_us: int  # Negative if there are too few samples.
     is_full: bool
-    is_rolled_back: object = False
-    takes_rows: object = False
-    is_hung: object = False
+    is_rolled_back: object
+    takes_rows: object
+    is_hung: object
     wait_ms: object = 0
     unfinished_ms: object = 0
     finished_ms: object = 0
@@ -208,15 +208,15 @@ def _seconds(milliseconds: object) -> float:
 
 
 class WallClock(Message, frozen=True, tag=17):
-    """A node's wall clock and, from level 21 on, its ``RunningTime``."""
+    """A node's wall clock, and its ``RunningTime`` once its catalog has a trusted time."""
 
     wall_ms: int
     running: tuple[wire.Number, wire.Number] | None = None
     is_synchronized: bool = False
 
     def encode(self) -> bytes:
-        is_released = self.running is None and not self.is_synchronized
-        return self._encode_through("wall_ms" if is_released else "is_synchronized")
+        is_bare = self.running is None and not self.is_synchronized
+        return self._encode_through("wall_ms" if is_bare else "is_synchronized")
 
 
 class LogEnd(Message, frozen=True, tag=18):
@@ -224,13 +224,8 @@ class LogEnd(Message, frozen=True, tag=18):
 
     last_index: int
     last_term: int
-    applied_index: int = 0
-    applied_term: int = 0
-
-    @staticmethod
-    def sanitize(array: list[Any]) -> None:
-        if len(array) == 4:  # An applied index means nothing without its term.
-            array.pop()
+    applied_index: int
+    applied_term: int
 
 
 class TlsReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -267,13 +262,12 @@ class ConnectivityReport(Message, frozen=True, tag=22):
     ``blob_ports`` gives the error for each blob port of a running member that fails. It is keyed by
     address, because a member that is behind may probe an outdated one.
 
-    ``tried`` lists the members whose blob port has answered since they last connected. An older
-    release sends None.
+    ``tried`` lists the members whose blob port has answered since they last connected.
     """
 
     cores: tuple[NodeId, ...]
     blob_ports: Mapping[str, str]
-    tried: tuple[NodeId, ...] | None = None
+    tried: tuple[NodeId, ...]
 
     def shortened(self) -> ConnectivityReport:
         errors = {address: why[:_ERROR_CHARS_MAX] for address, why in self.blob_ports.items()}
@@ -306,9 +300,6 @@ class Table(Message, frozen=True, tag=4):
 
     table: LeaderTable
 
-    def encode_for_released(self) -> bytes:
-        return wire.encode((self.__struct_config__.tag, to_released_document(self.table)))
-
 
 class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
     """How much of the log one member has applied, according to the leader."""
@@ -328,14 +319,8 @@ class CommitProgress(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     members: list[MemberProgress]
-    # None means that a new leader does not know the index yet. Early releases omit the field.
-    acknowledged_index: int | msgspec.UnsetType | None = msgspec.UNSET
-
-    def acknowledged_by(self, leader: str) -> int | None:
-        """Return a log index that covers every acknowledged write, or None if it is not known."""
-        if self.acknowledged_index is not msgspec.UNSET:
-            return self.acknowledged_index
-        return next((row.applied_index for row in self.members if row.node == leader), None)
+    # It covers every acknowledged write. None means that a new leader does not know it yet.
+    acknowledged_index: int | None
 
 
 def decode_commit_progress(payload: bytes) -> CommitProgress:
@@ -367,8 +352,8 @@ class HoldLog(Message, frozen=True, tag=7):
 class Join(Message, frozen=True, tag=8):
     """The announcement that a node outside the member list sends twice a second.
 
-    A storage node asks for automatic promotion in a field of its own, because an older leader
-    would add it as a voter.
+    A voter asks for automatic promotion in ``asks_as_voter``, and a storage node in
+    ``asks_in_role``.
     """
 
     address: _Text
@@ -407,10 +392,7 @@ class Join(Message, frozen=True, tag=8):
         )
 
     def encode(self) -> bytes:
-        if self.role is not Role.VOTER:
-            return wire.encode(self)
-        # The first release rejects a message with a level.
-        return self._encode_through("version" if self.level == LEVEL_BASE else "level")
+        return self._encode_through("level" if self.role is Role.VOTER else "asks_in_role")
 
     @staticmethod
     def sanitize(array: list[Any]) -> None:
@@ -452,8 +434,8 @@ class MemberRequest(Message, frozen=True, tag=10):
     name: str
     address: str
     new: str
-    lost: int = 0
-    access_key: str = ""
+    lost: int
+    access_key: str
     role: str | None = None
 
     def encode(self) -> bytes:
@@ -469,7 +451,7 @@ class MemberAnswer(Message, frozen=True, tag=11):
     step: str
     progress: dict[str, int]
     eta_ms: int  # Negative if it is unknown.
-    needs_person: object = False
+    needs_person: object
 
 
 class NewClusterKey(Message, frozen=True, tag=31):

@@ -44,7 +44,7 @@ class RebuildQuorum:
         self._evaluate(peer, progress)
 
     def _evaluate(self, leader: NodeId, progress: CommitProgress) -> None:
-        acknowledged = progress.acknowledged_by(leader)
+        acknowledged = progress.acknowledged_index
         if acknowledged is None:
             return
         target = self._target_index.setdefault(leader, acknowledged)

@@ -4,10 +4,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from sos.base.features import LEVEL_ENCODED_BODIES
-from sos.catalog.census import Census, CensusMember, Scope, census_from_counters
+from sos.catalog.census import Census
 from sos.catalog.rules.replicas.placement import placement_policy
-from sos.catalog.schema.model import NodeId
 from sos.cluster.local_member import LocalMember
 from sos.shared.redundancy import write_quorum
 from sos.status.capacity_types import ReplicationStatus
@@ -20,7 +18,6 @@ def configured_replication(member: LocalMember) -> ReplicationStatus:
         policy = placement_policy(view)
         is_indexing = view.holder_index() is not None and not view.has_holder_index()
         encodable = view.encodable()
-        level = view.level()
     to_encode = (
         None if encodable is None or encodable.position is not None else encodable.blob_count
     )
@@ -31,7 +28,7 @@ def configured_replication(member: LocalMember) -> ReplicationStatus:
         is_indexing=is_indexing,
         erasure=str(policy.erasure or "off"),
         erasure_after_s=policy.erasure_after_s,
-        encodes_on_arrival=policy.encodes_on_arrival and level >= LEVEL_ENCODED_BODIES,
+        encodes_on_arrival=policy.encodes_on_arrival,
         may_have_fragments=policy.may_have_fragments,
         blobs_to_encode=0 if policy.erasure is None else to_encode,
     )
@@ -50,25 +47,6 @@ def counted_replication(leader: LocalMember, rows: Sequence[MemberStatus]) -> Re
         needs_repair=is_short or bool(status.blobs_short_of_zones),
         progress=leader.replication.balance.progress(),
     )
-
-
-def replication_from_rows(member: LocalMember, rows: Sequence[MemberStatus]) -> ReplicationStatus:
-    """Derive the counts of full replication, which a leader of an earlier release does not send."""
-    members = tuple(
-        CensusMember(
-            node=NodeId(row.node),
-            zone=row.zone,
-            leaving=row.leaving,
-            is_reachable=row.reachable,
-            is_compared=row.blobs_missing is not None,
-        )
-        for row in rows
-        if row.is_listed
-    )
-    missing = {NodeId(row.node): row.blobs_missing or 0 for row in rows}
-    with member.store.view() as view:
-        census = census_from_counters(Scope(None, members), view.counters().blob_count, missing)
-    return _with_counts(configured_replication(member), census or Census())
 
 
 def _with_counts(status: ReplicationStatus, census: Census) -> ReplicationStatus:

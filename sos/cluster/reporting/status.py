@@ -24,7 +24,6 @@ from sos.cluster.reporting.pauses import cluster_pause, count_paused_buckets
 from sos.cluster.reporting.replication import (
     configured_replication,
     counted_replication,
-    replication_from_rows,
 )
 from sos.cluster.reporting.stalls import leader_warnings, refused_upload_warnings
 from sos.cluster.time.jumps import doubted_jumps
@@ -201,11 +200,7 @@ def leader_rows(member: LocalMember) -> list[MemberStatus] | None:
         views = member_views(member)
         member.replication.under_replication.refresh(views)
         return member_rows(member, views)
-    if (rows := _table(member).members) is None:
-        return None
-    # A leader of an older release reports a member with a stalled disk as in sync for as long as
-    # nothing commits.
-    return [replace(row, in_sync=False) if row.has_stalled_disk else row for row in rows]
+    return _table(member).members
 
 
 def under_replication(member: LocalMember) -> UnderReplication:
@@ -224,8 +219,8 @@ def capacity_summary(member: LocalMember, rows: list[MemberStatus]) -> CapacityS
     has_leader = member.leader == member.node or _table(member).members is not None
     if member.leader == member.node:
         replication = counted_replication(member, rows)
-    elif has_leader and not _are_counts_outdated(member):
-        replication = _table(member).replication or replication_from_rows(member, rows)
+    elif (counted := _table(member).replication) and not _are_counts_outdated(member):
+        replication = counted
     else:
         replication = configured_replication(member)
     working, counts = only_working(rows, replication, member.drives())
@@ -377,13 +372,8 @@ def _cluster_warnings(member: LocalMember) -> list[StatusWarning]:
     if member.leader == member.node:
         return leader_warnings(member)
     if (table := _table(member)).warnings is not None:
-        shown = warnings_of(table)
-    else:
-        shown = member.membership.discovery.warnings_without_leader()
-    # A leader of an older release ignores this node's report of refused uploads.
-    known = {(warning.code, warning.peer) for warning in shown}
-    own = refused_upload_warnings(member)
-    return shown + [warning for warning in own if (warning.code, warning.peer) not in known]
+        return warnings_of(table)
+    return member.membership.discovery.warnings_without_leader() + refused_upload_warnings(member)
 
 
 def _retirement_warnings(member: LocalMember) -> list[str]:

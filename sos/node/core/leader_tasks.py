@@ -3,12 +3,10 @@
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from sos.base import features
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.commands import EndHold, RaiseGcWatermark
-from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.placement import RecordCapacities, SetNodeOut
 from sos.catalog.schema.trusted_time import RecordTime
 from sos.catalog.store.reading.views import View
@@ -117,15 +115,9 @@ class LeaderTasks:
         self.table = leader_table(self._member, member_views(self._member))
 
     def send_table(self, peers: Sequence[str]) -> None:
-        member = self._member
-        table = messages.Table(self.table)
-        frames: dict[bool, bytes] = {}
+        payload = messages.Table(self.table).encode()
         for peer in peers:
-            is_old_peer = not member.peers.supports(NodeId(peer), features.LEVEL_TRANSACTIONS)
-            if is_old_peer not in frames:
-                encode = table.encode_for_released if is_old_peer else table.encode
-                frames[is_old_peer] = encode()
-            member.raft.send_app(peer, frames[is_old_peer])
+            self._member.raft.send_app(peer, payload)
 
     def advance_gc_watermark(self) -> None:
         """Sample the applied index and, on the leader, raise the watermark to an old sample.

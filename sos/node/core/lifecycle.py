@@ -322,7 +322,6 @@ class CoreProcess:
         self._state.disks = NodeDisks(
             disks,
             replica.member.jobs,
-            replica.member.consensus.feature_gate,
             ids=self._ids,
             on_change=replica.member.replication.inventory.invalidate,
         )

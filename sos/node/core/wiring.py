@@ -311,7 +311,6 @@ def _build_consensus(
             raft=raft,
             store=store,
             peers=peers,
-            feature_gate=feature_gate,
             proposals=core_proposals,
             connected=transport.connected,
             stop=given.stop,
@@ -433,7 +432,6 @@ def _build_membership(
         away_s_min=given.config.test.wiped_away_s,
         # A learner must support every command that is in the catalog or on its way there.
         level=lambda: max(consensus.feature_gate.applied_level(), consensus.proposer.level),
-        supported_level=consensus.feature_gate.supported_level,
     )
     return Membership(
         discovery=discovery,
@@ -451,7 +449,6 @@ def _build_membership(
             running=partial(_reachable_members, consensus),
             probe_identity=consensus.transport.probe_identity,
             is_valid_root=events.is_valid_root,
-            reported_level=lambda: peers.lowest_reported_level(raft.members.nodes),
         ),
     )
 

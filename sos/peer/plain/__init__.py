@@ -1,5 +1,5 @@
-"""The handshakes and framings of releases 0.2.0 and 0.3.0, which do not use TLS.
+"""The handshakes and frames of `--node-tls off`, which authenticate but do not encrypt.
 
-A node uses them with a peer that has not been upgraded, and with `--node-tls off`. Their bytes
-must not change. ``node_codec`` serves the node port, and ``blob`` the blob port.
+A node with TLS also uses them with such a peer until the cluster requires TLS, so that the members
+can switch one at a time. ``node_codec`` serves the node port, and ``blob`` the blob port.
 """

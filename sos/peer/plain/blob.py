@@ -1,4 +1,4 @@
-"""The legacy handshake of the blob port, and the MACs of the frames that follow it.
+"""The plain handshake of the blob port, and the MACs of the frames that follow it.
 
 The framing is that of ``sos.peer.frames``. Both sides prove the cluster key::
 
@@ -11,21 +11,19 @@ Both nonces are fresh, so a recorded connection cannot be replayed. Both proofs 
 HELLO, and each direction derives its own key from this transcript. Control frames carry a MAC
 under that key that includes their sequence number. Data frames carry only a checksum.
 
-A client with TLS says so in a field that legacy servers ignore. A server with TLS refuses such a
-HELLO without sending a proof. A valid proof therefore shows that the server has no TLS.
+A client with TLS says so in its HELLO. A server with TLS refuses such a HELLO without sending a
+proof. A valid proof therefore shows that the server has no TLS.
 """
 
 import hmac
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import IntEnum
 from typing import Final, NamedTuple, Protocol
 
 from msgspec import Struct
 
-from sos.base.errors import Unavailable
 from sos.base.packing import PackingError, pack, unpack
-from sos.config.cluster_key import KeyRing
 from sos.peer.frames import FRAME_HEAD, FrameError
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
@@ -87,8 +85,8 @@ class Seals(NamedTuple):
     outgoing: Seal
 
 
-async def greet(channel: Channel, hello: Hello, keys: KeyRing) -> Seals:
-    """Run the client's side, and record in ``keys`` which spelling the server proved.
+async def greet(channel: Channel, hello: Hello, spellings: Iterable[bytes]) -> Seals:
+    """Run the client's side, with the spelling of the cluster key that the server proves.
 
     Raises: HandshakeFailed, FrameError, and the errors of ``channel``.
     """
@@ -97,10 +95,9 @@ async def greet(channel: Channel, hello: Hello, keys: KeyRing) -> Seals:
     challenge = await _expect(channel, Kind.CHALLENGE)
     if len(challenge) != NONCE_BYTES + _PROOF_BYTES:
         raise FrameError("malformed challenge")
-    for key in keys.spellings:
+    for key in spellings:
         proofs = Proofs(key, payload, challenge[:NONCE_BYTES])
         if hmac.compare_digest(proofs.server(), challenge[NONCE_BYTES:]):
-            keys.confirm(hello.receiver, key)
             break
     else:
         raise HandshakeFailed(RefusalCode.OTHER_KEY, f"{hello.receiver} has another cluster key")
@@ -111,7 +108,7 @@ async def greet(channel: Channel, hello: Hello, keys: KeyRing) -> Seals:
 
 async def receive(
     channel: Channel,
-    keys: KeyRing,
+    key: bytes,
     *,
     nonce: bytes,
     has_tls: bool,
@@ -121,8 +118,7 @@ async def receive(
     """Run the server's side, and return the client's node id.
 
     ``check_receiver`` gets the cluster id and the node that the client wants to reach.
-    ``check_sender`` gets the client's node id, after its proof. ``keys`` records which spelling of
-    the cluster key the client proved or abandoned.
+    ``check_sender`` gets the client's node id, after its proof.
 
     Raises: HandshakeFailed after sending the reason, and the errors of ``channel``.
     """
@@ -136,18 +132,11 @@ async def receive(
         raise _refuse(channel, mismatch)
     if has_tls and hello.has_tls:
         raise _refuse(channel, _BOTH_HAVE_TLS)
-    key = keys.choose(hello.sender)
     proofs = Proofs(key, payload, nonce)
     channel.write_frame(Kind.CHALLENGE, nonce + proofs.server())
-    try:
-        proof = await _expect(channel, Kind.PROOF)
-    except Unavailable:
-        # A client that does not know this form of the key disconnects without a reason.
-        keys.abandon(hello.sender, key)
-        raise
+    proof = await _expect(channel, Kind.PROOF)
     if not hmac.compare_digest(proofs.client(), proof):
         raise _refuse(channel, Refusal(code=RefusalCode.OTHER_KEY, reason="wrong cluster key"))
-    keys.confirm(hello.sender, key)
     if (unwanted := check_sender(hello.sender)) is not None:
         raise _refuse(channel, unwanted)
     channel.write_frame(Kind.READY, b"")
@@ -170,7 +159,7 @@ def _refuse(channel: Channel, refusal: Refusal) -> HandshakeFailed:
 
 
 def is_core_hello(kind: int, length: int) -> bool:
-    """Return whether this frame head is really the start of the node port's legacy handshake."""
+    """Return whether this frame head is really the start of the node port's plain handshake."""
     return FRAME_HEAD.pack(kind, length).startswith(_CORE_HELLO)
 
 

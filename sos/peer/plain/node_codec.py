@@ -1,7 +1,6 @@
-"""Runs the node port's legacy handshake and frames on one plain connection."""
+"""Runs the node port's plain handshake and frames on one plain connection."""
 
 from sos.base.timing.clock import IdSource
-from sos.config.cluster_key import KeyRing
 from sos.peer.handshake import Claim, Message
 from sos.peer.plain.node_frames import SealedFrameReader, SealedFrameWriter
 from sos.peer.plain.node_handshake import (
@@ -9,6 +8,7 @@ from sos.peer.plain.node_handshake import (
     MESSAGE_BYTES,
     NONCE_BYTES,
     NONCE_END,
+    VERSION,
     Handshake,
     SessionKeys,
 )
@@ -16,34 +16,29 @@ from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 from sos.peer.stream import PeerStream
 
 
-class OtherSpelling(Exception):
-    """The peer rejected one spelling of the cluster key, and another one remains to be tried."""
-
-
 class Downgraded(Exception):
     """Both nodes have TLS, so they must not use a plain connection."""
 
 
-class LegacyCodec:
+class PlainCodec:
     """A ``NodeCodec`` that reads exactly the bytes of each fixed-size handshake message.
 
     An unauthenticated connection therefore holds less than 1 KiB.
     """
 
+    version = VERSION
+
     def __init__(
-        self, stream: PeerStream, *, is_dialing: bool, has_tls: bool, keys: KeyRing, ids: IdSource
+        self, stream: PeerStream, *, is_dialing: bool, has_tls: bool, key: bytes, ids: IdSource
     ) -> None:
         self.is_ready = False
         self._stream = stream
         self._is_dialing = is_dialing
         self._has_tls = has_tls
-        self._keys = keys
-        own, *others = keys.spellings
         self._handshake = Handshake(
             dialing=is_dialing,
-            key=own,
+            key=key,
             nonce=ids.random_bytes(NONCE_BYTES - len(NONCE_END)) + NONCE_END,
-            other_spellings=others,
             has_tls=has_tls,
         )
         self._message = memoryview(bytearray(HELLO_BYTES))
@@ -51,10 +46,6 @@ class LegacyCodec:
         self._session_keys: SessionKeys | None = None
         if is_dialing:
             stream.write(self._handshake.hello())
-
-    @property
-    def version(self) -> int:
-        return self._handshake.version
 
     def space(self) -> memoryview:
         return self._message[self._filled :]
@@ -65,7 +56,7 @@ class LegacyCodec:
     def take(self) -> Message | None:
         """Return the next complete message, or None. The hello is handled here, not returned.
 
-        Raises: HandshakeFailed, OtherSpelling, Downgraded.
+        Raises: HandshakeFailed, Downgraded.
         """
         if self._filled < len(self._message):
             return None
@@ -91,8 +82,8 @@ class LegacyCodec:
     def open(self, buffer_bytes: int) -> tuple[SealedFrameReader, SealedFrameWriter]:
         keys = self._session_keys
         assert keys is not None
-        reader = SealedFrameReader(keys.receive, self.version, buffer_bytes=buffer_bytes)
-        return reader, SealedFrameWriter(keys.send, self.version)
+        reader = SealedFrameReader(keys.receive, buffer_bytes=buffer_bytes)
+        return reader, SealedFrameWriter(keys.send)
 
     def _take_hello(self, data: bytes) -> None:
         """Read the peer's hello, which an acceptor answers. Raises: HandshakeFailed, Downgraded."""
@@ -103,9 +94,7 @@ class LegacyCodec:
             if failure.code is RefusalCode.OTHER_VERSION and not self._is_dialing:
                 self._stream.write(handshake.hello())  # It shows the supported versions.
             raise
-        if self._is_dialing:
-            handshake.key = self._keys.choose(self._stream.remote)
-        else:
+        if not self._is_dialing:
             self._stream.write(handshake.hello())
         # The flag is not authenticated yet. If an attacker has cleared it, the next MAC fails.
         if self._has_tls and handshake.peer_has_tls:
@@ -116,21 +105,16 @@ class LegacyCodec:
     def _verify(self, data: bytes) -> Message:
         """Verify and decode a message. A dialer then derives the session keys.
 
-        An acceptor answers a wrong MAC with a refusal. Raises: HandshakeFailed, OtherSpelling.
+        An acceptor answers a wrong MAC with a refusal. Raises: HandshakeFailed.
         """
         handshake = self._handshake
-        remote = self._stream.remote
         try:
             message = handshake.open(data)
         except HandshakeFailed as failure:
-            if failure.code is RefusalCode.OTHER_KEY:
-                if not self._is_dialing:
-                    # The dialer cannot verify this MAC either, which shows that the keys differ.
-                    self.send(Refusal(code=failure.code))
-                elif self._keys.reject(remote, handshake.key):
-                    raise OtherSpelling("trying another spelling of the cluster key") from failure
+            if failure.code is RefusalCode.OTHER_KEY and not self._is_dialing:
+                # The dialer cannot verify this MAC either, which shows that the keys differ.
+                self.send(Refusal(code=failure.code))
             raise
         if self._is_dialing:
-            self._keys.confirm(remote, handshake.key)
             self._session_keys = handshake.session_keys()
         return message

@@ -1,13 +1,12 @@
-"""The node port's legacy frames, which are authenticated but not encrypted. Pure.
+"""The node port's plain frames, which are authenticated but not encrypted. Pure.
 
     u32 length of the rest | u64 counter | u8 channel | payload | 16-byte MAC of the frame
 
 The counter starts at 0 and increases by one, so a frame that is replayed, lost, reordered or taken
 from another connection closes the connection. The length is checked against the limit before any
-allocation. The negotiated protocol version selects the MAC.
+allocation.
 """
 
-import hashlib
 import hmac
 import struct
 from collections.abc import Callable
@@ -25,16 +24,11 @@ _MAC_BYTES: Final = 16
 _OVERHEAD_BYTES: Final = _NUMBERS.size + _MAC_BYTES
 PAYLOAD_BYTES_MAX: Final = FRAME_BYTES_MAX - _OVERHEAD_BYTES
 _NONCE_BYTES: Final = 12
-_LARGE_BYTES: Final = 16 * KIB
 # Above this size, copying the payload costs more than writing it as a separate buffer.
 _JOIN_BYTES: Final = 64 * KIB
 
 # Computes the MAC from a frame's header and payload.
 _Mac = Callable[[bytes, bytes | memoryview], bytes]
-
-
-def _mac_of_version(key: bytes, version: int) -> _Mac:
-    return _hashed_mac(key) if version == 1 else _polynomial_mac(key)
 
 
 def _polynomial_mac(key: bytes) -> _Mac:
@@ -50,27 +44,13 @@ def _polynomial_mac(key: bytes) -> _Mac:
     return lambda header, payload: encrypt(header[-_NONCE_BYTES:], b"", payload)
 
 
-def _hashed_mac(key: bytes) -> _Mac:
-    """Return the MAC of version 1: keyed BLAKE2b for small frames, HMAC-SHA-256 for others."""
-    small = hashlib.blake2b(key=key, digest_size=_MAC_BYTES)
-    large = hmac.new(key, digestmod="sha256")
-
-    def mac(header: bytes, payload: bytes | memoryview) -> bytes:
-        state = small.copy() if len(header) + len(payload) < _LARGE_BYTES else large.copy()
-        state.update(header)
-        state.update(payload)
-        return state.digest()[:_MAC_BYTES]
-
-    return mac
-
-
 class SealedFrameWriter:
     """Encodes payloads as consecutive authenticated frames."""
 
     __slots__ = ("_counter", "_mac")
 
-    def __init__(self, key: bytes, version: int) -> None:
-        self._mac = _mac_of_version(key, version)
+    def __init__(self, key: bytes) -> None:
+        self._mac = _polynomial_mac(key)
         self._counter = 0
 
     def append(self, parts: list[bytes], channel: int, payload: bytes) -> int:
@@ -92,9 +72,9 @@ class SealedFrameReader(FrameReader):
 
     head_bytes = _LENGTH.size
 
-    def __init__(self, key: bytes, version: int, *, buffer_bytes: int = 128 * KIB) -> None:
+    def __init__(self, key: bytes, *, buffer_bytes: int = 128 * KIB) -> None:
         super().__init__(_check_length, buffer_bytes=buffer_bytes)
-        self._mac = _mac_of_version(key, version)
+        self._mac = _polynomial_mac(key)
         self._counter = 0
 
     def read_head(self, buffer: memoryview, offset: int) -> tuple[int, int]:

@@ -1,4 +1,4 @@
-"""The node port's legacy handshake, in which both sides prove the cluster key. Pure.
+"""The node port's plain handshake, in which both sides prove the cluster key. Pure.
 
 Each side sends an HMAC-SHA-256 over fresh nonces from both sides, together with a claim of its
 identity. Every message has a fixed size, and only the hello is parsed before its MAC is checked.
@@ -10,24 +10,22 @@ identity. Every message has a fixed size, and only the hello is parsed before it
     dialer    acceptance or refusal, MAC of the transcript
 
 The hello gives the range of versions that its sender supports, and whether the sender has TLS.
-Releases without TLS send zero flags and ignore the peer's. The MACs cover both hellos, so an
-attacker cannot force a downgrade. Each direction then has its own session key for ``node_frames``.
+The MACs cover both hellos, so an attacker cannot force a downgrade. Each direction then has its own
+session key for ``node_frames``.
 """
 
 import hmac
 import struct
-from collections.abc import Sequence
 from enum import Enum
 from typing import Final
 
 from msgspec import Struct
 
 from sos.base.names.node_id import NODE_ID, incarnation_of, name_of
-from sos.peer.handshake import Acceptance, Claim, Message, common_version
+from sos.peer.handshake import Acceptance, Claim, Message, check_version
 from sos.peer.refusals import HandshakeFailed, Refusal, RefusalCode
 
-VERSION: Final = 2  # The highest supported version. It differs from version 1 in the MAC of frames.
-VERSION_LOWEST: Final = 1
+VERSION: Final = 2
 NONCE_BYTES: Final = 32
 # The nonce ends like an HTTP request head (RFC 9112 2.1), so that a web server dialed by mistake
 # replies. A silent server would look like a busy node.
@@ -62,24 +60,13 @@ class SessionKeys(Struct, frozen=True, kw_only=True):
 class Handshake:
     """Encodes and verifies the messages of one handshake. The caller does the I/O and decides."""
 
-    def __init__(
-        self,
-        *,
-        dialing: bool,
-        key: bytes,
-        nonce: bytes,
-        other_spellings: Sequence[bytes] = (),
-        has_tls: bool = False,
-    ) -> None:
-        """An acceptor also tries ``other_spellings``, and adopts the one that the dialer proves."""
+    def __init__(self, *, dialing: bool, key: bytes, nonce: bytes, has_tls: bool = False) -> None:
         assert len(nonce) == NONCE_BYTES
-        self.key = key  # A dialer may replace the key until it sends its claim.
-        self._other_spellings = other_spellings
+        self._key = key
         self._dialing = dialing
         flags = _HAS_TLS if has_tls else 0
-        self._own_hello = _HELLO.pack(_MAGIC, VERSION, VERSION_LOWEST, flags, nonce)
+        self._own_hello = _HELLO.pack(_MAGIC, VERSION, VERSION, flags, nonce)
         self.peer_has_tls = False  # Authenticated once ``open`` has verified a message.
-        self.version = 0  # The negotiated protocol version, set by ``take_hello``.
         self._transcript = self._own_hello if dialing else b""
 
     def hello(self) -> bytes:
@@ -94,8 +81,7 @@ class Handshake:
         magic, highest, lowest, flags, _ = _HELLO.unpack(data)
         if magic != _MAGIC:
             raise HandshakeFailed(RefusalCode.NOT_A_NODE)
-        # Releases that support only one version send zero as the lowest.
-        self.version = common_version(lowest or highest, highest, own=(VERSION_LOWEST, VERSION))
+        check_version(lowest, highest, own=VERSION)
         self.peer_has_tls = bool(flags & _HAS_TLS)
         # On both sides, the transcript starts with the dialer's hello.
         self._transcript += data if self._dialing else data + self._own_hello
@@ -137,15 +123,7 @@ class Handshake:
         """
         body = message[:_BODY_BYTES]
         mac = message[_BODY_BYTES:]
-        keys = [self.key]
-        if not self._dialing:
-            keys += self._other_spellings
-        for key in keys:
-            if hmac.compare_digest(mac, self._mac(key, body, by_dialer=not self._dialing)):
-                self.key = key
-                self._other_spellings = ()
-                break
-        else:
+        if not hmac.compare_digest(mac, self._mac(body, by_dialer=not self._dialing)):
             raise HandshakeFailed(RefusalCode.OTHER_KEY)
         self._transcript += message
         try:
@@ -158,7 +136,7 @@ class Handshake:
 
         Call this once the acceptor's claim is sent or verified.
         """
-        master = hmac.digest(self.key, b"sos node session" + self._transcript, "sha256")
+        master = hmac.digest(self._key, b"sos node session" + self._transcript, "sha256")
         from_dialer = hmac.digest(master, b"dialer", "sha256")
         from_acceptor = hmac.digest(master, b"acceptor", "sha256")
         if self._dialing:
@@ -166,14 +144,14 @@ class Handshake:
         return SessionKeys(send=from_acceptor, receive=from_dialer)
 
     def _seal(self, body: bytes) -> bytes:
-        message = body + self._mac(self.key, body, by_dialer=self._dialing)
+        message = body + self._mac(body, by_dialer=self._dialing)
         self._transcript += message
         return message
 
-    def _mac(self, key: bytes, body: bytes, *, by_dialer: bool) -> bytes:
+    def _mac(self, body: bytes, *, by_dialer: bool) -> bytes:
         # The MAC covers the role, so a message that is reflected to its sender fails.
         role = b"sos node dialer" if by_dialer else b"sos node acceptor"
-        return hmac.digest(key, role + self._transcript + body, "sha256")
+        return hmac.digest(self._key, role + self._transcript + body, "sha256")
 
 
 def _parse(body: bytes) -> Message:

@@ -17,7 +17,7 @@ from sos.net.listener import adopt
 from sos.peer.credentials import NodeCredentials
 from sos.peer.frames import FrameError, FrameReader
 from sos.peer.handshake import Acceptance, Claim, Message
-from sos.peer.plain.node_codec import Downgraded, OtherSpelling
+from sos.peer.plain.node_codec import Downgraded
 from sos.peer.plain.node_frames import PAYLOAD_BYTES_MAX
 from sos.peer.refusals import HARMLESS, HandshakeFailed, Refusal, RefusalCode
 from sos.peer.stream import BadRecord, NoTlsAnswer, PeerStream, Role
@@ -34,7 +34,7 @@ _READ_BYTES: Final = 128 * KIB
 class Stage(Enum):
     """The message that a connection is waiting for."""
 
-    HELLO = "hello"  # The TLS handshake, or the hello of the legacy protocol.
+    HELLO = "hello"  # The TLS handshake, or the hello of the plain protocol.
     CLAIM = "claim"
     DECISION = "decision"  # No message: the owner is still checking the claim.
     ACCEPTANCE = "acceptance"
@@ -92,7 +92,6 @@ class Ended(Struct, frozen=True):
     detail: int = 0
     wrong_frame: bool = False
     is_intended: bool = False  # This node is reconnecting or has a better connection.
-    has_untried_key: bool = False  # Another spelling of the cluster key remains to be tried.
     lacks_tls: bool = False  # The dialed peer hung up on TLS.
     is_peer_down: bool = False  # The peer did not answer or hung up, and gave no reason.
 
@@ -110,13 +109,13 @@ class NodeConnection(asyncio.BufferedProtocol):
         owner: ConnectionOwner,
         *,
         credentials: NodeCredentials,
-        legacy_codec: Callable[[PeerStream, bool], NodeCodec],
+        plain_codec: Callable[[PeerStream, bool], NodeCodec],
         role: Role,
         wanted: str | None,
         loop: asyncio.AbstractEventLoop,
         output_bytes_max: int = OUTPUT_BYTES_MAX,
     ) -> None:
-        """``legacy_codec(stream, is_dialing)`` creates the codec for a stream without TLS."""
+        """``plain_codec(stream, is_dialing)`` creates the codec for a stream without TLS."""
         # The owner refuses a plain peer after its claim, so that the refusal is authenticated.
         self.transport = PeerStream(self, credentials, role=role, refuses_plain=False)
         self.stage = Stage.HELLO
@@ -137,7 +136,7 @@ class NodeConnection(asyncio.BufferedProtocol):
         self.stalled_at = self.created_at
         self._loop = loop
         self._owner = owner
-        self._legacy_codec = legacy_codec
+        self._plain_codec = plain_codec
         self._codec: NodeCodec | None = None
         self._reader: FrameReader | None = None
         self._writer: FrameWriter | None = None
@@ -150,7 +149,7 @@ class NodeConnection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         stream = self.transport
         is_dialing = self.wanted is not None
-        self._codec = TlsCodec(stream) if stream.is_tls else self._legacy_codec(stream, is_dialing)
+        self._codec = TlsCodec(stream) if stream.is_tls else self._plain_codec(stream, is_dialing)
         self._take_messages(self._codec)
 
     def get_buffer(self, sizehint: int) -> memoryview:
@@ -258,8 +257,6 @@ class NodeConnection(asyncio.BufferedProtocol):
             if self.transport.is_tls:
                 codec.send(Refusal(code=failure.code))
             self.close(Ended(str(failure), refusal=failure.code), graceful=True)
-        except OtherSpelling as error:
-            self.close(Ended(str(error), is_intended=True, has_untried_key=True))
         except Downgraded as error:
             self.close(Ended(str(error)), graceful=True)
 

@@ -147,9 +147,6 @@ async def shake_hands(
         ended = connection.ended
         if ended is not None and ended.lacks_tls:
             raise NoTlsAnswer(ended.text)
-        if ended is not None and ended.has_untried_key:
-            # Skip the back-off, because a peer with the wrong key exits soon.
-            return await handshake(await new_socket(), role)
         return connection
 
     return await dial(new_socket, credentials, handshake)

@@ -106,8 +106,7 @@ class IdentityPolicy:
             removed = Refusal(code=RefusalCode.REMOVED)
             return Ended(removed.text, refusal=removed.code)
         received = refusal.mirrored
-        # Early releases do not send the epoch in ``detail``.
-        if received.code is RefusalCode.NEW_EPOCH and received.detail:
+        if received.code is RefusalCode.NEW_EPOCH:
             if self.is_left_behind(received.detail, received.node):
                 self._report_new_epoch(received, received.node)
             else:

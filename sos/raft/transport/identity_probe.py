@@ -21,9 +21,6 @@ from sos.raft.transport.connection import ConnectionOwner, Ended, NodeConnection
 from sos.raft.transport.dialer import shake_hands
 
 PROBE_NAME: Final = "?"
-UNKNOWN_NODE: Final = (
-    "a node of release 0.1"  # That release does not send its node id in a refusal.
-)
 
 
 class _Probe:
@@ -40,8 +37,7 @@ class _Probe:
         return Refusal(code=RefusalCode.OTHER_NAME)
 
     def take_refusal(self, refusal: Refusal) -> Ended:
-        if refusal.code is not RefusalCode.NOT_A_NODE:  # A blob port refuses with this code.
-            self.node = refusal.node or UNKNOWN_NODE
+        self.node = refusal.node
         return Ended(refusal.text, is_intended=True)
 
     def opened(self, connection: NodeConnection) -> None:
@@ -64,8 +60,8 @@ async def probe_identity(
 ) -> str | None:
     """Return the id of the node at the first of ``addresses`` that accepts a connection.
 
-    Returns ``UNKNOWN_NODE`` if the node does not send its id, "" if it fails to authenticate or
-    the port is no node port, and None if no address accepts a connection.
+    Returns "" if the node fails to authenticate or the port is no node port, and None if no address
+    accepts a connection.
     """
 
     async def new_socket() -> socket.socket:

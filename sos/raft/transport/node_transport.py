@@ -23,12 +23,11 @@ from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.base.reporting.telemetry import RateLimitedLog, log
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.slowdown import Slowdown
-from sos.config.cluster_key import KeyRing
 from sos.net.listener import Listener
 from sos.net.resolver import Resolved
 from sos.peer.credentials import NodeCredentials, tls_off_refusal
 from sos.peer.handshake import Claim
-from sos.peer.plain.node_codec import LegacyCodec
+from sos.peer.plain.node_codec import PlainCodec
 from sos.peer.refusals import Refusal, RefusalCode
 from sos.peer.stream import PeerStream, Role
 from sos.raft.api import NodeId
@@ -80,7 +79,6 @@ class NodeTransport:
         # Counts incoming connections that either side refused or that failed to authenticate.
         self.refused_connections = 0
         self._credentials = credentials
-        self._keys = KeyRing(credentials.cluster_key)
         self._stop = stop
         self.is_member = False  # Raft runs, and its member list has this node. The owner sets it.
         self._boots = boots
@@ -509,17 +507,20 @@ class NodeTransport:
         return NodeConnection(
             owner,
             credentials=self._credentials,
-            legacy_codec=self._legacy_codec,
+            plain_codec=self._plain_codec,
             role=role,
             wanted=wanted,
             loop=asyncio.get_running_loop(),
             output_bytes_max=self._settings.output_bytes_max,
         )
 
-    def _legacy_codec(self, stream: PeerStream, is_dialing: bool) -> LegacyCodec:
-        has_tls = self._credentials.is_tls_enabled
-        return LegacyCodec(
-            stream, is_dialing=is_dialing, has_tls=has_tls, keys=self._keys, ids=self._ids
+    def _plain_codec(self, stream: PeerStream, is_dialing: bool) -> PlainCodec:
+        return PlainCodec(
+            stream,
+            is_dialing=is_dialing,
+            has_tls=self._credentials.is_tls_enabled,
+            key=self._credentials.plain_keys[0],
+            ids=self._ids,
         )
 
     async def _adopt(self, sock: socket.socket) -> None:
@@ -528,8 +529,6 @@ class NodeTransport:
 
     def _on_credentials_changed(self) -> None:
         """Close the connections that are plain or use a retired key, if they are now refused."""
-        if self._keys.spellings[0] != self._credentials.cluster_key:
-            self._keys = KeyRing(self._credentials.cluster_key)
         # A connection without the peer's claim is checked when the claim arrives.
         for connection in (*self.connections.links.values(), *self.connections.pending):
             credential = connection.transport.peer_credential

@@ -5,8 +5,7 @@ fixed-size frames, which callbacks handle. The frames have no MAC, so they requi
 
 A request is a round number (8 bytes). A reply is that number, epoch and term (8 each), a role (1),
 a digest of the member ids (16) and an index (8), all big-endian. Roles 0 (follower) and 1 (leader)
-come with the last index, and role 2 (leader) with the commit index. 0.5.0 reads 2 as 1. Term 0
-means no position. An older release rejects the route.
+come with the last index, and role 2 (leader) with the commit index. Term 0 means no position.
 """
 
 import asyncio
@@ -29,14 +28,14 @@ _ROUTE: Final = "/positions"
 _REQUEST: Final = struct.Struct(">Q")  # The round number.
 _REPLY: Final = struct.Struct(">QQQB16sQ")
 _REDIAL_S: Final = 0.5
-_REDIAL_REFUSED_S: Final = 5.0  # The peer runs an older release, or has no TLS.
+_REDIAL_REFUSED_S: Final = 5.0  # One of the two nodes may have TLS off.
 
 
 class Standing(IntEnum):
-    """A node's role in a reply. An older release reads every value but 0 as ``LEADER``."""
+    """A node's role in a reply."""
 
     FOLLOWER = 0
-    LEADER = 1  # It has committed nothing in its term yet, or runs an older release.
+    LEADER = 1  # It has committed nothing in its term yet.
     COMMITTING_LEADER = 2
 
 

@@ -5,8 +5,8 @@ before it acknowledges an entry. While a majority publishes the leader's term, t
 therefore covers every acknowledged write. If the local catalog is behind that index, the round
 waits for the local core to apply it. A round that fails leaves its reads to the core's read index.
 
-A leader that has committed nothing in its term, or runs an older release, replies with its last
-index. A catalog at that index is current too, but the index is never given to a core.
+A leader that has committed nothing in its term replies with its last index. A catalog at that index
+is current too, but the index is never given to a core.
 """
 
 import asyncio

@@ -47,7 +47,7 @@ def check_node_tls(status: ClusterStatus) -> Iterator[Finding]:
         do = (
             "on a trusted network, nothing; otherwise restart those nodes without the setting"
             if tls.state == "off"
-            else "upgrade or start those members; the cluster then requires TLS by itself"
+            else "start those members; the cluster then requires TLS by itself"
         )
         yield Finding(severity=Severity.NOTE, runbook=Runbook.NODE_TLS, what=tls.describe(), do=do)
     if tls.key_rotation is not None:

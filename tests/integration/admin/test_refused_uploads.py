@@ -3,10 +3,8 @@
 import json
 from contextlib import ExitStack, contextmanager
 
-import pytest
-
 from sos.base.limits import KIB
-from tests.support.cluster import operator, releases
+from tests.support.cluster import operator
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import blobs_on_disk, content, make_bucket, put, put_ok, until
 from tests.support.faults.budget_probes import WAIT_S, without_collector
@@ -54,30 +52,3 @@ def test_every_node_names_the_refusing_one_until_it_recovers(tmp_path):
         until(lambda: not any(map(findings, cluster.nodes)), "the finding ends", WAIT_S)
         until(lambda: not any(map(blobs_on_disk, cluster.nodes)), "trials leave nothing", WAIT_S)
         assert put(stuck, "large", BODY) == 200
-
-
-@pytest.mark.parametrize("is_leader_old", [False, True])
-def test_members_of_the_previous_release_accept_the_report(tmp_path, is_leader_old):
-    (tree := tmp_path / "release").mkdir()
-    old_program = releases.checkout(releases.RELEASE_0_8_0, tree)
-    with Cluster(tmp_path / "cluster") as cluster, without_collector(cluster) as probes:
-        # The single node of its release is a follower.
-        follower, *majority = cluster.nodes
-        for node in majority if is_leader_old else [follower]:
-            node.program = old_program
-        cluster.start()
-        while cluster.leader() is follower:
-            cluster.stop_node(follower)
-            cluster.leader()
-            cluster.start_node(follower)
-            cluster.wait_ready()
-        make_bucket(follower)
-        cluster.wait_in_sync()
-        other = next(node for node in majority if node is not cluster.leader())
-        stuck, old = (follower, other) if is_leader_old else (other, follower)
-
-        with refusing(probes, stuck, "exhaust_upload_memory"):
-            for node in (stuck,) if is_leader_old else cluster.nodes:
-                (finding,) = until(lambda node=node: findings(node), "doctor sees it", WAIT_S)
-                assert finding["what"].startswith(f"{stuck.name} has refused every upload")
-            assert all(row["reachable"] and row["storage"] for row in old.status()["members"])

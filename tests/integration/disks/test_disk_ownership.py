@@ -5,6 +5,8 @@ import subprocess
 
 import pytest
 
+from sos.blob.disks.record import Marker, read_marker, write_marker
+from sos.cluster.disks.ownership import OWNER_NAME
 from tests.support.cluster.disks import (
     WAIT_S,
     blob_names,
@@ -16,7 +18,7 @@ from tests.support.cluster.disks import (
     wait_readable,
     wait_state,
 )
-from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
     delete_ok,
     make_bucket,
@@ -25,7 +27,6 @@ from tests.support.cluster.objects import (
     wait_in_sync,
 )
 from tests.support.cluster.operator import refusal, run, run_json
-from tests.support.cluster.releases import RELEASE_0_5_0, checkout
 
 pytestmark = pytest.mark.timeout(400)  # Each test restarts nodes several times.
 
@@ -97,26 +98,30 @@ def test_copied_directory_takes_only_a_named_disk_of_a_stopped_original(tmp_path
         wait_readable(original, objects)
 
 
-def test_disks_of_0_5_0_survive_an_upgrade_a_downgrade_and_a_cold_copy(tmp_path):
-    disk, copied_disk, release = tmp_path / "disk", tmp_path / "copied", tmp_path / "release"
-    release.mkdir()
-    checkout(RELEASE_0_5_0, release)
+def _remove_tokens(data, disk):
+    """Leave the directory and its disk as release 0.5.0 wrote them."""
+    (data / OWNER_NAME).unlink()
+    marker = read_marker(str(disk))
+    write_marker(
+        str(disk), Marker(cluster=marker.cluster, node=marker.node, disk_id=marker.disk_id)
+    )
+
+
+def test_disk_without_a_token_stays_with_its_directory_after_a_cold_copy(tmp_path):
+    disk, copied_disk = tmp_path / "disk", tmp_path / "copied"
     with (
         Cluster(tmp_path / "first", count=1, flags=disk_flags(disk)) as first,
         Cluster(tmp_path / "second", count=1) as second,
     ):
         (node,), (copy,) = first.nodes, second.nodes
-        node.program = release
         first.start()
         make_bucket(node)
         objects = store_objects(node, "a", 4)
         first.stop_node(node)
+        _remove_tokens(node.data, disk)
         _copy(node.data, copy.data)
         _copy(disk, copied_disk)
         _accept_copy(second, copy)
-        first.start()
-        assert "in use by a running node" in _refused_start(second, copy, *disk_flags(disk))
-        first.stop_node(node)
         second.start()
         assert _states(copy) == ["missing"]
         restart(second, copy, disk_flags(copied_disk))
@@ -124,12 +129,9 @@ def test_disks_of_0_5_0_survive_an_upgrade_a_downgrade_and_a_cold_copy(tmp_path)
         second.stop_node(copy)
 
         node.flags = []
-        for number, program in enumerate((REPOSITORY, release, REPOSITORY)):
-            node.program = program
-            first.start()
-            objects |= store_objects(node, f"b{number}", 1)
-            wait_readable(node, objects)
-            first.stop_node(node)
+        first.start()
+        objects |= store_objects(node, "b", 1)
+        wait_readable(node, objects)
         assert len(blob_names(disk)) == len(objects)
 
 

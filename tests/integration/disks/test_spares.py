@@ -10,7 +10,6 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from sos.admin.client import send_request
 from sos.admin.endpoint import AdminEndpoint
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.names.node_id import name_of
 from tests.support.cluster.drives import WAIT_S, Machine, write
@@ -18,7 +17,6 @@ from tests.support.cluster.helm import job_script
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import get_settled, make_bucket, put_ok, until
 from tests.support.cluster.operator import run, s3_client
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.faults.capabilities import needs, run_in_jail
 from tests.support.faults.slow_disks import slow_volume_supply
 
@@ -233,45 +231,3 @@ def wake_the_drive_that_answers(directory):
 
 def test_may_stop_outlasts_the_move_of_the_admin_address_from_a_sleeping_drive(tmp_path):
     run_in_jail(wake_the_drive_that_answers, tmp_path)
-
-
-def hang_beside_0_8_0(directory, role):
-    cluster = Cluster(Path(directory))
-    Path(directory, "old").mkdir()
-    program = checkout(RELEASE_0_8_0, Path(directory, "old"))
-    old_nodes = cluster.nodes[1:] if role == "leader" else cluster.nodes[2:]
-    for node in old_nodes:
-        node.program = program
-    new = cluster.nodes[0]
-    with filled(cluster, [node.data for node in cluster.nodes]) as disks:
-        while ((leader := cluster.leader()) in old_nodes) != (role == "leader"):
-            cluster.stop_node(leader)
-            cluster.start_node(leader)
-            cluster.wait_ready()
-            cluster.wait_in_sync()
-        old = next(node for node in old_nodes if node is not leader)
-        third = next(node for node in cluster.nodes if node not in (old, leader))
-        wait_until_it_may_stop(new, leader)
-        wait_until_it_may_stop(old, leader)
-        assert "cannot test the disks" in may_stop(old, leader).stderr
-        until(lambda: not rollout_refusal([old], leader), "the job needs no upgraded node", WAIT_S)
-
-        with hung(disks[old.data]):
-            # The job passes over the older node, whose status shows nothing yet.
-            assert_refused_for([old.name], rollout_refusal([old, new], leader))
-            assert_refused_for([old.name], may_stop(new, leader).stdout)
-        wait_until_it_may_stop(new, leader)
-
-        with hung(disks[old.data], disks[third.data]):
-            start_a_write(leader)
-            wait_for_health(new, "unavailable", 25)
-            assert may_stop(new, leader).exit_code == 1
-            # An older node answers from the leader's last table, which can be a second old.
-            until(lambda: "no evidence" in may_stop(old, leader).stdout, "a refusal", 10)
-        wait_for_health(new, "healthy")
-        assert new.status()["level"] < LEVEL_TRUSTED_TIME
-
-
-@pytest.mark.parametrize("role", ["leader", "follower"])
-def test_hung_disks_are_no_spares_during_an_upgrade_from_0_8_0(tmp_path, role):
-    run_in_jail(hang_beside_0_8_0, tmp_path, role)

@@ -1,4 +1,4 @@
-"""TLS on the blob port: the fallback to the released handshake, and changes of the credentials."""
+"""TLS on the blob port: peers with `--node-tls off`, and changes of the credentials."""
 
 import asyncio
 from collections.abc import AsyncIterator

@@ -1,13 +1,9 @@
 """When a cluster requires TLS between nodes, and what `--node-tls off` does before and after."""
 
-import pytest
-
 from tests.support.cluster import operator
-from tests.support.cluster.membership import Load
-from tests.support.cluster.node_tls import exit_of, restart, tls_of, wait_required
-from tests.support.cluster.nodes import REPOSITORY, Cluster
-from tests.support.cluster.objects import check_all, make_bucket, metric
-from tests.support.cluster.releases import RELEASE_0_2_0, RELEASE_0_3_0, checkout
+from tests.support.cluster.node_tls import exit_of, tls_of, wait_required
+from tests.support.cluster.nodes import Cluster
+from tests.support.cluster.objects import metric
 
 OFF = {"SOS_NODE_TLS": "off"}
 
@@ -40,45 +36,3 @@ def test_seed_opts_out_until_it_restarts_with_tls_and_cannot_opt_out_again(tmp_p
             node.environment |= OFF
             assert exit_of(cluster, node) == 2
             assert "this cluster requires TLS" in node.log_path.read_text()
-
-
-@pytest.mark.long
-def test_rolling_upgrade_from_0_2_0_ends_with_tls_required(tmp_path):
-    (tmp_path / "old").mkdir()
-    old = checkout(RELEASE_0_2_0, tmp_path / "old")
-    with Cluster(tmp_path) as cluster:
-        for node in cluster.nodes:
-            node.program = old
-        cluster.start()
-        first = cluster.nodes[0]
-        make_bucket(first)
-        with Load(cluster.nodes, is_patient=True) as load:
-            for node in cluster.nodes:
-                if node is not first:
-                    assert tls_of(first)["state"] == "optional"
-                    assert node.name in tls_of(first)["waiting_for"]
-                node.program = REPOSITORY
-                restart(cluster, node)
-                cluster.wait_in_sync()
-            wait_required(cluster)
-            count = len(load.stored)
-            cluster.wait(lambda: len(load.stored) > count + 6, "writes continue")
-
-        assert load.failures == []
-        assert first.status()["level"] == 8
-        check_all(cluster, load.stored)
-
-
-def test_single_node_keeps_its_downgrade(tmp_path):
-    (tmp_path / "old").mkdir()
-    with Cluster(tmp_path, count=1) as cluster:
-        (node,) = cluster.nodes
-        old = node.program = checkout(RELEASE_0_3_0, tmp_path / "old")
-        cluster.start()
-        node.program = REPOSITORY
-        restart(cluster, node)
-        cluster.wait_in_sync()
-        assert tls_of(node)["state"] == "optional"
-
-        node.program = old
-        restart(cluster, node)

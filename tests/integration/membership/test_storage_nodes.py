@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from tests.support.cluster.membership import Load, address_of, member_done, refused, run_sos
-from tests.support.cluster.nodes import READY_S, REPOSITORY, Cluster
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
     KIB,
     check_all,
@@ -18,7 +18,6 @@ from tests.support.cluster.objects import (
     put,
     put_ok,
 )
-from tests.support.cluster.releases import RELEASE_0_4_0, checkout
 from tests.support.cluster.start_stop import rows_of, start, start_storage_node, stop, wait_roles
 
 LARGE = content("large", 70 * KIB)
@@ -120,25 +119,3 @@ def test_founding_member_cannot_be_a_storage_node(tmp_path):
     assert done.returncode == 2
     assert "--role storage needs --join" in done.stderr
     assert not (tmp_path / "new").exists()
-
-
-def test_storage_node_joins_a_cluster_of_0_4_0_only_after_its_upgrade(tmp_path):
-    (tmp_path / "old").mkdir()
-    with Cluster(tmp_path, count=1) as cluster:
-        (old,) = cluster.nodes
-        old.program = checkout(RELEASE_0_4_0, tmp_path / "old")
-        cluster.start()
-        new = start_storage_node(cluster, "n2")
-        cluster.wait(
-            lambda: any("n2 at" in text for text in (old.status() or {}).get("warnings", ())),
-            "n2 waits to be admitted",
-            deadline_s=READY_S,
-        )
-        assert "level 9" in refused(old, "add", "--role", "storage", f"n2={address_of(new)}")
-        assert list(rows_of(old)) == ["n1"]
-
-        stop(cluster, old)
-        old.program = REPOSITORY
-        start(cluster, old)
-        wait_roles(cluster, old, n1="voter", n2="storage")
-        assert old.status()["level"] == 9

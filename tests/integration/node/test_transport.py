@@ -369,28 +369,6 @@ def test_node_without_member_list_gets_advice_on_keeping_its_blobs(dials: str) -
     asyncio.run(scenario())
 
 
-def test_a_refusal_without_an_epoch_does_not_fence_the_node(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """Such a release sends the same refusal to a node that was recovered with a different list."""
-
-    async def scenario() -> None:
-        heard: list[str] = []
-        behind = make_node("n1", left_behind=lambda _, by: heard.append(by))
-        other = make_node("n2", epoch=1 << 32)
-        behind.transport.set_membership(members=[behind.id, other.id], removed=[])
-        refusal = Refusal(code=RefusalCode.OLD_EPOCH)
-        monkeypatch.setattr(other.transport, "check_claim", lambda *_: refusal)
-        behind.transport.set_peers({"n2": other.address})
-        await behind.transport.start()
-        await other.transport.start()
-        await until(lambda: _refused(behind, RefusalCode.NEW_EPOCH), "refused")
-        assert not heard
-        await close_all(behind, other)
-
-    asyncio.run(scenario())
-
-
 def test_a_wrong_address_is_noticed() -> None:
     """A seed address that leads to a different node is reported, and that node is not accepted."""
 

@@ -1463,15 +1463,10 @@ def test_pull_a_bundle(tmp_path: Path) -> None:
 
 
 def test_unknown_route_does_not_break_the_next_request(tmp_path: Path) -> None:
-    """In a rolling upgrade, the older server would mistake the next request for a rejected body."""
-
-    async def as_older_ones_do(exchange: PeerExchange) -> None:
-        await exchange.answer(Status.BAD_REQUEST, "no such route")
-        await exchange._body.discard(MIB)
+    """The connection is reused, although the rejected request announced a body."""
 
     async def test(made: list[Node]) -> None:
         older, newer = made
-        older.server.add_route("POST", "/new", as_older_ones_do)
         with pytest.raises(PeerRefused):
             async with newer.peers.call(older.address, "POST", "/new", body=b"ids"):
                 pass

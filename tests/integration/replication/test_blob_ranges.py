@@ -44,17 +44,13 @@ def _evict(node):
         file.drop_cache()
 
 
-@pytest.mark.parametrize("source", ["local", "peer", "peer without TLS", "peer without trim"])
-def test_ranges_are_exact_with_a_cold_and_a_warm_cache(tmp_path, monkeypatch, source):
+@pytest.mark.parametrize("source", ["local", "peer", "peer without TLS"])
+def test_ranges_are_exact_with_a_cold_and_a_warm_cache(tmp_path, source):
     async def test(made):
         holder, reader = made[0], made[source != "local"]
-        stored, call = await holder.put(blob(1), DATA), reader.peers.call
+        stored = await holder.put(blob(1), DATA)
         if source == "peer without TLS":
             holder.set_tls(is_enabled=False)
-        if source == "peer without trim":
-            monkeypatch.setattr(
-                reader.peers, "call", lambda *a: call(*a[:2], a[2].replace("&trim=1", ""))
-            )
         for start, stop in RANGES:
             _evict(holder)
             for _ in range(3):

@@ -65,18 +65,6 @@ def test_hung_listing_times_out(tmp_path, monkeypatch):
     run(tmp_path, 2, test)
 
 
-def test_request_of_an_older_release_gets_no_interim_response(tmp_path, monkeypatch):
-    async def test(nodes):
-        delay_listings(monkeypatch, lambda: time.sleep(0.001))
-        on_progress = Mock()
-        async with nodes[0].peers.call(
-            nodes[1].address, "GET", "/inventory", answer_s_max=60, on_progress=on_progress
-        ):
-            on_progress.assert_not_called()
-
-    run(tmp_path, 2, test)
-
-
 def test_member_sees_the_source_write_its_catalog(tmp_path):
     reports = []
 

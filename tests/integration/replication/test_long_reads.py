@@ -1,12 +1,9 @@
 """A GET of many parts outlasts its object, on real nodes with the real unlink delay."""
 
-import pytest
-
 from tests.support.cluster.fragments import WAIT_S
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import BUCKET, MIB, blob_file, blob_of, content, until
-from tests.support.cluster.operator import run_json, s3_client
-from tests.support.cluster.releases import RELEASE_0_7_0, checkout
+from tests.support.cluster.operator import s3_client
 
 PARTS = 36
 FILLER = content("part", 5 * MIB)
@@ -53,17 +50,4 @@ def check_get_outlasts_a_delete(cluster):
 def test_get_outlasts_a_delete(tmp_path):
     with Cluster(tmp_path, count=1) as cluster:
         cluster.start(ready_s=WAIT_S)
-        check_get_outlasts_a_delete(cluster)
-
-
-@pytest.mark.long
-@pytest.mark.timeout(600)
-def test_get_of_fragments_at_older_peers_outlasts_a_delete(tmp_path, tmp_path_factory):
-    old = checkout(RELEASE_0_7_0, tmp_path_factory.mktemp("old"))
-    with Cluster(tmp_path) as cluster:
-        for node in cluster.nodes[1:]:
-            node.program = old
-        cluster.start(ready_s=WAIT_S)
-        cluster.wait_in_sync(deadline_s=WAIT_S)
-        run_json(cluster.nodes[0], "cluster", "set", "erasure", "2+1", "--yes")
         check_get_outlasts_a_delete(cluster)

@@ -49,13 +49,11 @@ def directory_syncs(node):
     return synced
 
 
-@pytest.mark.parametrize("peer", ["current", "without TLS", "without put channels"])
+@pytest.mark.parametrize("peer", ["with TLS", "without TLS"])
 def test_sizes_around_the_limit_reach_every_member(tmp_path, peer):
     async def test(made):
         if peer == "without TLS":
             made[1].set_tls(is_enabled=False)
-        elif peer == "without put channels":
-            made[1].server._routes = [one for one in made[1].server._routes if one[1] != "/puts"]
 
         results = await asyncio.gather(*(write(made[0], n, made, size=n) for n in SIZES))
 

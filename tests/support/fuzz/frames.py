@@ -22,7 +22,7 @@ from sos.cluster.peers import messages
 from sos.cluster.peers.messages import InvalidMessage
 from sos.link import protocol
 from sos.peer.frames import FrameError
-from sos.peer.plain import blob as released_blob
+from sos.peer.plain import blob as plain_blob
 from sos.raft import messages as raft_messages
 from sos.raft.messages import MessageRefused
 from sos.s3.http.parser import WireError
@@ -38,7 +38,7 @@ def _raft(data: bytes) -> object:
 def _blob(data: bytes) -> object:
     """Decode a blob RPC frame. The first byte selects the decoder."""
     decoders = (
-        released_blob.decode_hello,
+        plain_blob.decode_hello,
         blob_wire.decode_request,
         blob_wire.decode_answer,
         blob_wire.decode_end,

@@ -191,7 +191,7 @@ class Cluster:
         loop, requests = leader.core.loop, leader.member.membership.change_requests
 
         async def run() -> None:
-            answers.append(await requests.ask(document))
+            answers.append(await requests.ask(document, ACCESS_KEY))
 
         loop.call_soon(lambda: loop.create_task(run()))
         return answers

@@ -27,8 +27,15 @@ from tests.support.cluster.operator import run_json
 ARCHIVES = REPOSITORY / "tests" / "upgrade"
 # The feature level of each release.
 LEVELS = {
-    "0.1.0": 1, "0.2.0": 6, "0.3.0": 7, "0.4.0": 8, "0.5.0": 9,
-    "0.6.0": 14, "0.7.0": 16, "0.8.0": 20, "0.9.0": 21,
+    "0.1.0": 1,
+    "0.2.0": 6,
+    "0.3.0": 7,
+    "0.4.0": 8,
+    "0.5.0": 9,
+    "0.6.0": 14,
+    "0.7.0": 16,
+    "0.8.0": 20,
+    "0.9.0": 21,
 }
 # The host of every address that a fixture stores. No test listens there.
 STORED_HOST = "127.0.83.1"

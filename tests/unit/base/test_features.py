@@ -464,9 +464,7 @@ def test_messages_of_another_release_are_understood() -> None:
     """
     _, *fields = unpack(_report(2).encode())
     assert messages.decode(pack([3, *fields, "more", {}])) == _report(2)
-    _, *first = unpack(_report(LEVEL_BASE).encode())
-    assert first == fields[:-1], "as the first release says and reads it"
-    assert messages.decode(pack([3, *first])) == _report(LEVEL_BASE)
+    assert messages.decode(pack([3, *fields[:-1]])) == _report(LEVEL_BASE)
     with pytest.raises(InvalidMessage):
         messages.decode(pack([3, *fields[:-2]]))
     with pytest.raises(InvalidMessage):
@@ -523,34 +521,22 @@ def test_outdated_node_cannot_join() -> None:
 
 # --- handshakes -----------------------------------------------------------------------------------
 @pytest.mark.parametrize(
-    ("highest", "lowest", "common"),
-    [
-        (1, 1, 1),
-        (1, 0, 1),
-        (2, 1, 2),
-        (3, 1, 2),
-        (3, 2, 2),
-        (4, 3, None),
-        (9, 0, None),
-        (0, 0, None),
-    ],
+    ("highest", "lowest", "is_common"),
+    [(2, 1, True), (2, 2, True), (3, 2, True), (1, 1, False), (4, 3, False), (0, 0, False)],
 )
-def test_the_highest_common_version_of_the_node_protocol(
-    highest: int, lowest: int, common: int | None
-) -> None:
+def test_the_versions_of_the_node_protocol(highest: int, lowest: int, is_common: bool) -> None:
     """Both sides offer a range. Without an overlap, the refusal names both ranges."""
     acceptor = Handshake(dialing=False, key=b"key", nonce=b"a" * NONCE_BYTES)
     hello = bytearray(Handshake(dialing=True, key=b"key", nonce=b"d" * NONCE_BYTES).hello())
     hello[4:6] = highest, lowest
-    if common is not None:
+    if is_common:
         acceptor.take_hello(bytes(hello))
-        assert acceptor.version == common
         return
     with pytest.raises(HandshakeFailed) as refused:
         acceptor.take_hello(bytes(hello))
     assert refused.value.code is RefusalCode.OTHER_VERSION
-    theirs = f"{highest}" if lowest in (0, highest) else f"{lowest} to {highest}"
-    assert f"speaks version {theirs} of the node protocol, this node version 1 to 2" in str(
+    theirs = f"{highest}" if lowest == highest else f"{lowest} to {highest}"
+    assert f"speaks version {theirs} of the node protocol, this node version 2" in str(
         refused.value
     )
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from sos.base import wire
+from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.packing import pack, unpack
 from sos.cluster.bootstrap import formation_messages
@@ -86,16 +87,10 @@ def test_damaged_message_raises_only_the_declared_error(channel, sample):
 
 
 @pytest.mark.parametrize(
-    ("array", "expected"),
-    [
-        ([18, 9, 3], messages.LogEnd(9, 3, 0, 0)),
-        ([16, 5, True], messages.Disk(5, True, False, False, False)),
-        ([10, 1, "remove", "b", "", ""], messages.MemberRequest(1, "remove", "b", "", "", 0, "")),
-        ([11, 1, "done", "", "", {}, -1], messages.MemberAnswer(1, "done", "", "", {}, -1, False)),
-    ],
+    "array", [[3, 9, [], False, True, "0.1.0", 5, 6], [8, "h:1", "h:2", "h:3", False, "0.1.0"]]
 )
-def test_shorter_message_of_an_early_release_takes_defaults(array, expected):
-    assert messages.decode(pack(array)) == expected
+def test_report_without_a_level_has_the_lowest_one(array):
+    assert messages.decode(pack(array)).level == LEVEL_BASE
 
 
 @pytest.mark.parametrize(

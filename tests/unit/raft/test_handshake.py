@@ -1,6 +1,5 @@
 """The node handshake, the identity rules and the frames, without I/O."""
 
-import hashlib
 import os
 from copy import replace
 
@@ -16,7 +15,6 @@ from sos.peer.plain.node_handshake import (
     HELLO_BYTES,
     MESSAGE_BYTES,
     NONCE_BYTES,
-    VERSION,
     Handshake,
     SessionKeys,
 )
@@ -348,33 +346,29 @@ def _sealed(writer: SealedFrameWriter, payloads: list[bytes]) -> bytes:
 
 
 @pytest.mark.parametrize("step", [1, 7, 4096, 1 << 20])
-@pytest.mark.parametrize("version", [1, 2])
-def test_frames_arrive_whole_whatever_the_pieces(step: int, version: int) -> None:
-    """Frames of every size survive, including sizes near the MAC and buffer thresholds."""
+def test_frames_arrive_whole_whatever_the_pieces(step: int) -> None:
+    """Frames of every size survive, including sizes near the buffer thresholds."""
     dialer, acceptor = _session()
     sizes = [0, 1, 100, 16 * 1024 - 14, 16 * 1024, 70_000]
     if step > 7:
         sizes += [127 * 1024, 128 * 1024, 129 * 1024, 3 << 20, 5, 300_000, 300_000]
     payloads = [os.urandom(size) for size in sizes]
-    data = _sealed(SealedFrameWriter(dialer.send, version), payloads)
-    assert _feed(SealedFrameReader(acceptor.receive, version), data, step) == payloads
+    data = _sealed(SealedFrameWriter(dialer.send), payloads)
+    assert _feed(SealedFrameReader(acceptor.receive), data, step) == payloads
 
 
 def test_a_frame_beyond_the_cap_is_refused_before_it_is_allocated() -> None:
     """P18: a length of 2 GiB closes the connection without an allocation."""
     _, acceptor = _session()
     with pytest.raises(FrameError, match="2147483648"):
-        _feed(
-            SealedFrameReader(acceptor.receive, VERSION), (2**31).to_bytes(4, "big") + b"x" * 20, 24
-        )
+        _feed(SealedFrameReader(acceptor.receive), (2**31).to_bytes(4, "big") + b"x" * 20, 24)
 
 
 @pytest.mark.parametrize("change", ["flip", "repeat", "skip", "swap", "other direction"])
-@pytest.mark.parametrize("version", [1, 2])
-def test_an_out_of_sequence_frame_closes_the_connection(change: str, version: int) -> None:
+def test_an_out_of_sequence_frame_closes_the_connection(change: str) -> None:
     """Modified, repeated, lost, reordered and reflected frames are refused."""
     dialer, acceptor = _session()
-    writer = SealedFrameWriter(dialer.send, version)
+    writer = SealedFrameWriter(dialer.send)
     first, second = _sealed(writer, [b"first"]), _sealed(writer, [b"second"])
     flipped = bytearray(first)
     flipped[14] ^= 1
@@ -383,41 +377,33 @@ def test_an_out_of_sequence_frame_closes_the_connection(change: str, version: in
         "repeat": first + first,
         "skip": second,
         "swap": second + first,
-        "other direction": _sealed(SealedFrameWriter(acceptor.send, version), [b"x"]),
+        "other direction": _sealed(SealedFrameWriter(acceptor.send), [b"x"]),
     }[change]
     with pytest.raises(FrameError):
-        _feed(SealedFrameReader(acceptor.receive, version), data, len(data))
+        _feed(SealedFrameReader(acceptor.receive), data, len(data))
 
 
 def test_a_large_frame_does_not_keep_its_memory() -> None:
     """P18: memory use returns to its idle level after a large frame."""
     dialer, acceptor = _session()
-    reader = SealedFrameReader(acceptor.receive, VERSION)
-    _feed(reader, _sealed(SealedFrameWriter(dialer.send, VERSION), [bytes(4 << 20)]), 1 << 20)
+    reader = SealedFrameReader(acceptor.receive)
+    _feed(reader, _sealed(SealedFrameWriter(dialer.send), [bytes(4 << 20)]), 1 << 20)
     assert len(reader.space()) <= 128 * 1024
 
 
-@pytest.mark.parametrize("version", [1, 2])
-def test_no_bit_of_a_frame_is_outside_its_mac(version: int) -> None:
+def test_no_bit_of_a_frame_is_outside_its_mac() -> None:
     """The MAC also covers length, counter and channel. A lengthened frame is padded with zeros."""
     key = bytes(32)
-    frame = _sealed(SealedFrameWriter(key, version), [b"payload"])
+    frame = _sealed(SealedFrameWriter(key), [b"payload"])
     for bit in range(8 * len(frame)):
         flipped = (int.from_bytes(frame) ^ 1 << bit).to_bytes(len(frame))
         data = flipped.ljust(min(4 + int.from_bytes(flipped[:4]), FRAME_BYTES_MAX + 4), b"\0")
         is_of_length = bit >= 8 * (len(frame) - 4)
         with pytest.raises(FrameError, match=None if is_of_length else "wrong MAC"):
-            _feed(SealedFrameReader(key, version), data, len(data))
+            _feed(SealedFrameReader(key), data, len(data))
 
 
-def test_frames_of_version_1_are_those_of_the_release_before() -> None:
-    """The bytes are pinned on both sides of the size at which version 1 changes its MAC."""
-    payloads = [b"x" * size for size in (0, 100, 16 * 1024 - 14, 16 * 1024 - 13, 70_000)]
-    data = _sealed(SealedFrameWriter(bytes(range(32)), 1), payloads)
-    assert hashlib.sha256(data).hexdigest().startswith("0689200499d40630cbbee461164572d5")
-
-
-def test_the_bytes_of_version_2_frames() -> None:
+def test_the_bytes_of_frames() -> None:
     """RFC 8439 2.8. The nonce includes the counter, because a repeated nonce reveals the MAC
     key.
     """
@@ -425,6 +411,6 @@ def test_the_bytes_of_version_2_frames() -> None:
     headers = [bytes.fromhex(f"0000001d {counter:016x} 01") for counter in range(2)]
     tags = [ChaCha20Poly1305(key).encrypt(header[1:], b"", b"same") for header in headers]
 
-    data = _sealed(SealedFrameWriter(key, 2), [b"same", b"same"])
+    data = _sealed(SealedFrameWriter(key), [b"same", b"same"])
 
     assert data == b"".join([headers[0], b"same", tags[0], headers[1], b"same", tags[1]])

@@ -28,7 +28,9 @@ def test_only_failures_at_the_current_address_count(asked: str, count: int) -> N
     """
     cuts = PartitionDetector(ManualClock())
 
-    cuts.update(_MEMBERS, {N3: ConnectivityReport(cores=(), blob_ports={asked: "refused"})})
+    cuts.update(
+        _MEMBERS, {N3: ConnectivityReport(cores=(), blob_ports={asked: "refused"}, tried=())}
+    )
 
     assert len(cuts.warnings) == count
 
@@ -38,7 +40,7 @@ def test_member_that_is_down_is_not_a_partition() -> None:
     clock = ManualClock()
     cuts, reported = (
         PartitionDetector(clock),
-        {N2: ConnectivityReport(cores=(N3,), blob_ports={"10.0.0.3:7001": "refused"})},
+        {N2: ConnectivityReport(cores=(N3,), blob_ports={"10.0.0.3:7001": "refused"}, tried=())},
     )
 
     for _ in range(2):
@@ -49,7 +51,16 @@ def test_member_that_is_down_is_not_a_partition() -> None:
 
 
 @pytest.mark.parametrize(
-    "fields", [[[]], [[1], {}], [[[]], {}], [[], {"a": 1}], [{}, []], [[], {}, 1], [[], {}, [1]]]
+    "fields",
+    [
+        [[], {}],
+        [[1], {}, []],
+        [[[]], {}, []],
+        [[], {"a": 1}, []],
+        [{}, [], []],
+        [[], {}, 1],
+        [[], {}, [1]],
+    ],
 )
 def test_malformed_connectivity_report_is_rejected(fields: list[object]) -> None:
     """An authenticated peer may still be faulty."""
@@ -57,14 +68,9 @@ def test_malformed_connectivity_report_is_rejected(fields: list[object]) -> None
         messages.decode(pack([22, *fields]))
 
 
-def test_a_member_of_an_older_release_is_not_waited_for() -> None:
-    """An older release does not report its probes, so the doctor would wait for them forever."""
+def test_blob_ports_that_a_member_has_not_reached_yet_are_listed() -> None:
     cuts = PartitionDetector(ManualClock())
-    older, newer = (
-        messages.decode(pack([22, [], {}])),
-        messages.decode(pack([22, [], {}, [N2]])),
-    )
 
-    cuts.update(_MEMBERS, {N2: older, N3: newer})
+    cuts.update(_MEMBERS, {N3: ConnectivityReport(cores=(), blob_ports={}, tried=(N2,))})
 
     assert cuts.untried == {N3: ["n1"]}

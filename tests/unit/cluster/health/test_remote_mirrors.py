@@ -75,8 +75,3 @@ def test_new_key_continues_the_mirror_and_can_end_it(catalog):
     assert shown(catalog, 2000) == [("following", 0)]
     catalog.do(lease(**at(2001, holder="new", lease_s=0)))
     assert shown(catalog, 2001) == []
-
-
-def test_source_below_level_15_does_not_claim_a_complete_copy(catalog):
-    take(catalog, now_ms=1000)
-    assert "up to date if its first copy has ended," in remote(catalog, 2)[0].describe()

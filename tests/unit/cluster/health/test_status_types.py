@@ -40,14 +40,6 @@ def test_table_survives_a_round_trip():
     assert messages.decode(pack([4, *fields])).table == table
 
 
-def test_released_peer_gets_the_table_of_its_release():
-    table = LeaderTable(members=[ROW])
-    _, document = unpack(messages.Table(table).encode_for_released())
-    assert list(document) == ["members", "acknowledged_index", "waiting", "warnings", "risk"]
-    assert list(document["members"][0])[-1] == "settings"
-    assert messages.decode(pack([4, document])).table == table
-
-
 def test_unknown_fields_are_ignored_and_missing_fields_take_defaults():
     table = messages.decode(pack([4, {"members": [{"name": "n1", "later": 1}], "later": 2}])).table
     assert table == LeaderTable(members=[MemberStatus(name="n1")])

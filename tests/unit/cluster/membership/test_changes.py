@@ -925,7 +925,7 @@ def test_removed_node_reports_its_removal_to_a_waiting_client(
     )
 
     async def run() -> str:
-        asked = asyncio.ensure_future(requests.ask(document))
+        asked = asyncio.ensure_future(requests.ask(document, "root"))
         await asyncio.sleep(0)
         removed.append(_node("n3"))
         requests.end()
@@ -949,7 +949,9 @@ def test_move_to_an_unresolvable_host_is_refused(
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
     requests = _requests_without_leader()
-    answer = asyncio.run(requests.ask({"action": "move", "name": "n2", "address": f"{host}:7000"}))
+    answer = asyncio.run(
+        requests.ask({"action": "move", "name": "n2", "address": f"{host}:7000"}, "root")
+    )
     assert answer["state"] == state
     unresolved = f"{host} has no address: Name or service not known"
     assert (answer["reason"] == unresolved) == (state == "refused")

@@ -71,12 +71,11 @@ def test_list_with_an_unknown_role_is_rejected(role):
         codec.decode_members(payload)
 
 
-def test_older_leader_does_not_see_a_storage_node_ask_to_join():
+def test_announcement_of_a_storage_node_survives_a_round_trip():
     (candidate,) = storage_candidate("n4")["candidates"].values()
     _, *fields = unpack(messages.Join.of(candidate).encode())
 
     assert messages.decode(pack([8, *fields])).candidate(candidate.node) == candidate
-    assert not messages.decode(pack([8, *fields[:6]])).candidate(candidate.node).requests_promotion
 
 
 def test_storage_nodes_are_in_no_majority():
@@ -123,7 +122,6 @@ def test_one_entry_changes_one_role(change, view, after):
         (demote("n1"), situation("vss"), "last voter"),
         (Change(action=Action.REMOVE, name="n1"), situation("vss"), "last voter"),
         (demote("n2"), situation("vvvss", away=["n3"]), "n3 cannot be reached, and 2 of 2"),
-        (demote("n2"), situation("vvv", supported_level=8), "level 9"),
         (demote("n9"), situation("vvv"), "unknown member"),
         (promote("n2"), situation("vs", disk_full=frozenset({_node("n2")})), "full"),
         (
@@ -168,13 +166,6 @@ def test_wiped_member_keeps_its_role_whatever_it_announces(role):
     step = next_step(situation("vvv", removals=(removal,), **joining))
 
     assert step.members.members[-1].role is role
-
-
-def test_storage_node_is_not_admitted_while_a_member_is_too_old():
-    joining = storage_candidate("n4")
-
-    assert next_step(situation("vvv", **joining)).members == members("vvvs")
-    assert "level 9" in next_step(situation("vvv", supported_level=8, **joining)).reason
 
 
 def test_node_beyond_the_member_limit_is_not_admitted():

@@ -34,7 +34,8 @@ def _may_rebuild_after(*payloads: bytes) -> bool:
 
 
 def _table(rows: list[Any], **fields: object) -> bytes:
-    return pack([messages.Table.__struct_config__.tag, {"members": rows, "warnings": [], **fields}])
+    table = {"members": rows, "warnings": [], "acknowledged_index": 10, **fields}
+    return pack([messages.Table.__struct_config__.tag, table])
 
 
 @pytest.mark.parametrize(
@@ -47,7 +48,7 @@ def _table(rows: list[Any], **fields: object) -> bytes:
         ([_row(A), _row(B, voter=False)], True),
         ([_row(A), _row(B, applied_index=9), _row(C)], False),
         ([_row(A), _row(B, applied_index=None), _row(C)], False),
-        ([_row(B), _row(C)], False),  # The sender has no row.
+        ([_row(B), _row(C)], False),
         ([], False),
     ],
 )
@@ -59,10 +60,11 @@ def test_rebuild_needs_an_up_to_date_majority_of_other_voters(
 
 def test_target_index_is_fixed_by_the_first_table() -> None:
     """Otherwise continuing writes could keep the damaged node waiting forever."""
-    first = [_row(A, applied_index=100), _row(B, applied_index=9), _row(C, reachable=False)]
-    later = [_row(A, applied_index=500), _row(B, applied_index=100), _row(C, reachable=False)]
-    assert not _may_rebuild_after(_table(first), _table(first))
-    assert _may_rebuild_after(_table(first), _table(later))
+    behind = [_row(A, applied_index=100), _row(B, applied_index=9), _row(C, reachable=False)]
+    ahead = [_row(A, applied_index=500), _row(B, applied_index=100), _row(C, reachable=False)]
+    first = _table(behind, acknowledged_index=100)
+    assert not _may_rebuild_after(first, first)
+    assert _may_rebuild_after(first, _table(ahead, acknowledged_index=500))
 
 
 @pytest.mark.parametrize(("index", "expected"), [(10, True), (11, False), (None, False)])
