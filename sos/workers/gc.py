@@ -7,7 +7,7 @@ reference the file again. There are three such proofs:
 2. The file is an orphan: it is unreferenced, and its id is below the GC watermark.
 3. The file is a fragment for which ``AbandonFragments`` has committed a tombstone. This lets a node
    with less than 7.5 GiB free reclaim the files of a crashed encoder after 40 s, where the
-   watermark takes hours. It needs feature level 15, and never raises the level.
+   watermark takes hours.
 
 In each case the file also stays while a backup's hold may need it, and until the catalog that gave
 the proof is durable. A quarantined file is also deleted once its blob has enough replicas again.
@@ -25,7 +25,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
-from sos.base.features import LEVEL_PROTECTION
 from sos.base.free_space import AMPLE_BYTES
 from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
@@ -417,7 +416,7 @@ class GarbageCollector:
             return
         wait_s = _ABANDON_DELAYS * self._unlink_delay_s
         self._search_at_s = began_s + wait_s
-        if not self._access.peek(_may_abandon) or self._has_only_copy():
+        if not self._access.peek(placement_policy).may_have_fragments or self._has_only_copy():
             return
         while self._suspect_fragments:
             await self._abandon(self._suspect_fragments[-MARKS_MAX:])
@@ -463,14 +462,6 @@ class GarbageCollector:
             self._abandon_wait_s = min(2 * self._abandon_wait_s, _ABANDON_WAIT_S_MAX)
         index, orphans = await self._access.read(partial(_permanently_unreferenced, blobs=blobs))
         self._orphans.extend((self._clock.monotonic(), index, blob) for blob in orphans)
-
-
-def _may_abandon(view: View) -> bool:
-    """Return whether fragments may exist, and the feature level allows ``AbandonFragments``.
-
-    Below that level the command would raise the level, which rules out a downgrade.
-    """
-    return view.level() >= LEVEL_PROTECTION and placement_policy(view).may_have_fragments
 
 
 def _permanently_unreferenced(view: View, blobs: list[BlobId]) -> tuple[int, list[BlobId]]:

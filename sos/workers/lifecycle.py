@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.reporting.telemetry import log
 from sos.base.timing.batch_size import batch_sizes
 from sos.base.timing.clock import Clock
@@ -80,8 +79,7 @@ class LifecycleScan:
         self._access = access
         self._clock = clock
         self._batch_size = batch_sizes(clock, EXPIRED_MAX)
-        # The scan positions by bucket name. The catalog stores them only for large buckets, and
-        # only from feature level 19.
+        # The scan positions by bucket name. The catalog stores them only for large buckets.
         self._progress: dict[str, LifecycleProgress] = {}
 
     async def run(self, now_ms: int) -> int:
@@ -157,15 +155,13 @@ class LifecycleScan:
     ) -> None:
         """Remember a position, or discard it if ``progress`` is None.
 
-        The position is also committed if the catalog has one already, or if the bucket is large and
-        the feature level allows it. The command therefore never raises the level.
+        The position is also committed if the catalog has one already, or if the bucket is large.
         """
         if progress is None:
             self._progress.pop(name, None)
         else:
             self._progress[name] = progress
-        level, row = self._access.peek(lambda view: (view.level(), view.get(LIFECYCLE_SCANS, name)))
-        if row is not None or (is_large and level >= LEVEL_LARGE_STORES):
+        if is_large or self._access.peek(lambda view: view.get(LIFECYCLE_SCANS, name)) is not None:
             await self._propose(SetLifecycleProgress(bucket=name, progress=progress))
 
     async def _walk_versions(

@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from sos.base.errors import FatalStop, StartRefused, is_shortage
-from sos.base.features import LEVEL_CHECKPOINTS
 from sos.base.reporting.telemetry import log
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.checkpoints import UNSYNCED_BYTES_MAX
@@ -45,7 +44,7 @@ class CheckpointScheduler:
         """Call this every ``UPDATE_S``. Raises: FatalStop if a checkpoint has failed."""
         store = self.store
         self._measure()
-        would_help = self._is_slow and self._has_free_space() and self._is_supported()
+        would_help = self._is_slow and self._has_free_space() and store.supports_checkpoints
         is_wanted = would_help and self.directory.identity.allows_checkpoints
         if is_wanted != store.wants_checkpoints:
             log.info("core.catalog.checkpoints", enabled=is_wanted)
@@ -77,10 +76,6 @@ class CheckpointScheduler:
         """Turning checkpoints on needs twice the space of keeping them on, to avoid flapping."""
         needed_bytes = _FREE_BYTES_MIN if self.store.wants_checkpoints else 2 * _FREE_BYTES_MIN
         return self.space.free_bytes >= self.space.reserve_bytes + needed_bytes
-
-    def _is_supported(self) -> bool:
-        with self.store.view() as view:
-            return view.level() >= LEVEL_CHECKPOINTS and self.store.supports_checkpoints
 
     def _exclude_older_releases(self) -> None:
         """Upgrade the identity file, so that releases without checkpoints refuse the directory.

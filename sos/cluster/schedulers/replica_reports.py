@@ -5,9 +5,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import islice
 from typing import Final
 
-from msgspec.structs import replace
-
-from sos.base.errors import FeatureNotEnabled, OutcomeUnknown, Unavailable
+from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
 from sos.catalog.schema.commands import Command, ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
@@ -135,17 +133,7 @@ class ReplicaReportQueue:
         if not batch and not self._is_boot_report_due:
             return None
         try:
-            command = self._command(batch)
-            try:
-                result = await self._propose(command)
-            except FeatureNotEnabled as error:
-                # The feature level does not allow ``lists_lost_as_missing`` yet, so send the report
-                # without that flag. A comparison that needs the flag fails, and reports again
-                # later. The batch is not queued again, because every later report would then fail
-                # too.
-                result = await self._propose(replace(command, lists_lost_as_missing=False))
-                if not isinstance(result, Rejection):
-                    return str(error)
+            result = await self._propose(self._command(batch))
         except (Unavailable, OutcomeUnknown) as error:
             why = str(error)
         else:

@@ -6,7 +6,7 @@ reports it to every leader (``sos.cluster.inventory.state``). The leader orders 
 
 - when the member reports no valid result;
 - before another member is removed;
-- once an hour, for a member of an older release, which neither keeps nor renews a result.
+- once an hour, for a learner, or a member that has not kept the result.
 
 A member's repair runs beside its comparison. A change of the policy, or of the reachable or full
 members, restarts the repairs, so a second loss takes priority at once.

@@ -126,7 +126,7 @@ class Reporter:
         storage = own_storage(member, self._config)
         self._record_locally(report, disk, storage)
         peers = member.connected()
-        self._send(peers, report)  # Peers of every release need this to count the node as in sync.
+        self._send(peers, report)  # Peers need this to count the node as in sync.
         if self._idle_rounds.is_full_round_due(self._leader_tasks.table):
             self._run_full_round(peers, disk, storage)
         if member.raft.is_leader:
@@ -175,8 +175,8 @@ class Reporter:
             applied_index=member.raft.applied_index,
             digests=member.consensus.digests.recent(),
             is_disk_low=member.storage.disk.is_low,
-            # A node with corrupt bodies may still have to rebuild. Reporting it as unfit keeps a
-            # leader of any release from counting it as in sync.
+            # A node with corrupt bodies may still have to rebuild. Reporting it as unfit keeps the
+            # leader from counting it as in sync.
             is_fit=member.has_job_gateway
             and member.consensus.migration.is_done
             and not member.storage.corrupt_bodies.exists()
@@ -252,8 +252,7 @@ class Reporter:
             member.peers.take_unreached(member.node, unreached)
         elif (leader := member.raft.leader) is not None:
             member.raft.send_app(leader, unreached.encode())
-            if member.peers.supports(NodeId(leader), features.LEVEL_TRANSACTIONS):
-                member.raft.send_app(leader, messages.Storage(storage).encode())
+            member.raft.send_app(leader, messages.Storage(storage).encode())
             if (progress := member.storage.snapshots.progress()) is not None:
                 member.raft.send_app(leader, messages.SnapshotDownload(*progress).encode())
 

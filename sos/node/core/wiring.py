@@ -10,7 +10,6 @@ from msgspec import Struct
 
 from sos.admin.stores.buckets import Buckets
 from sos.admin.stores.keys import AccessKeys
-from sos.base.features import LEVEL_LARGE_STORES, LEVEL_TRANSACTIONS
 from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
@@ -347,7 +346,7 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
     def send_result(member: NodeId, result: Compared) -> None:
         if member == node:
             inventory.take_result(result)
-        elif consensus.peers.supports(member, LEVEL_LARGE_STORES):
+        else:
             consensus.raft.send_app(member, result.encode())
 
     is_restoring = INSIDE_RESTORE in os.environ
@@ -488,7 +487,7 @@ def _build_storage(
             disk=disk_space,
             clock=clock,
             settle_s=given.config.test.compaction_settle_s,
-            peers=partial(_peers_taking_turns, consensus.transport, peers),
+            peers=lambda: [NodeId(peer) for peer in consensus.transport.connected()],
             send=raft.send_app,
         ),
         log_holds=LogHolds(raft=raft, store=store, clock=clock),
@@ -701,15 +700,6 @@ def _last_report_sequence(store: CatalogStore, node: NodeId) -> int:
 def _broadcast(raft: RaftNode, transport: NodeTransport, payload: bytes) -> None:
     for peer in transport.connected():
         raft.send_app(peer, payload)
-
-
-def _peers_taking_turns(transport: NodeTransport, peers: PeerState) -> list[NodeId]:
-    """Return the connected peers whose release takes turns to compact."""
-    return [
-        peer
-        for peer in map(NodeId, transport.connected())
-        if (report := peers.report(peer)) and report.level >= LEVEL_TRANSACTIONS
-    ]
 
 
 def _reachable_members(consensus: Consensus) -> MemberList:

@@ -465,7 +465,6 @@ def _build_orders(
         puller=puller,
         dropper=dropper,
         recoder=recoder,
-        ids=base.platform.ids,
         self_id=base.self_id,
     )
 

@@ -105,8 +105,6 @@ class LongReads:
 
         The result is False if finding out would take more than ``sets_max`` holder sets.
         """
-        if not view.has_holder_index():
-            return False
         up = {member.node for member in self._members.all() if self._blobs.blocks.is_up([member])}
         sets = view.holder_sets()
         for holder_set in islice(sets, sets_max):

@@ -1,13 +1,11 @@
-"""Lists a member's blob files in id order, one window of ids at a time.
+"""Lists this node's blob files in id order, one window of ids at a time.
 
 Ids are spread over the directories by their last byte, so each window reads all directories.
 """
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from itertools import pairwise
-from typing import Final, NamedTuple, Protocol
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
 
-from sos.base.errors import Unavailable
 from sos.blob.rate_limit import DiskStep
 from sos.blob.store.files import BlobFiles
 from sos.blob.store.inventory import SortedIds, merged_ids
@@ -17,7 +15,6 @@ from sos.catalog.schema.model import BlobId
 _WINDOW_IDS: Final = 2 * 1024 * 1024  # The ids of a full window take 32 MiB.
 _SAMPLE_IDS: Final = 4096
 _STEP_IDS: Final = 4096  # Small directories share a step, up to about this many files.
-_PAGE_IDS: Final = 4096  # A full page takes 64 KiB on the wire.
 
 
 class Window(NamedTuple):
@@ -26,15 +23,7 @@ class Window(NamedTuple):
     ids: Iterator[BlobId]
     through: bytes
     unreadable: dict[int, str]  # By directory number, why the directory could not be listed.
-    disks: dict[str, list[SortedIds]]  # The same ids by the path of their disk, if that is known.
-
-
-class Listing(Protocol):
-    async def window(self, after: bytes, through: bytes, step: DiskStep) -> Window:
-        """Return the next files above ``after``. The window may end before ``through``."""
-
-    async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
-        """Return the blobs of the current window that have no file."""
+    disks: dict[str, list[SortedIds]]  # The same ids by the path of their disk.
 
 
 class LocalListing:
@@ -45,6 +34,7 @@ class LocalListing:
         self._step_directories = max(_STEP_IDS * len(FAN_OUT) // max(expected_count, 1), 1)
 
     async def window(self, after: bytes, through: bytes, step: DiskStep) -> Window:
+        """Return the next files above ``after``. The window may end before ``through``."""
         directories: list[SortedIds] = []
         disks: dict[str, list[SortedIds]] = {}
         unreadable: dict[int, str] = {}
@@ -64,6 +54,7 @@ class LocalListing:
         return Window(merged_ids(directories, None), through, unreadable, disks)
 
     async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
+        """Return those of ``blobs`` that have no file."""
         return await self._files.absent(blobs)
 
 
@@ -76,28 +67,3 @@ def _shorten(directories: list[SortedIds]) -> BlobId:
     for ids in directories:
         ids.discard_above(through)
     return through
-
-
-class PeerListing:
-    """The files of a member of an older release, which cannot run an inventory by itself.
-
-    The leader lists them over the blob port, and each page of that listing is a window.
-    """
-
-    def __init__(self, read_page: Callable[[BlobId | None, int], Awaitable[list[BlobId]]]) -> None:
-        self._read_page = read_page
-        self._present: set[BlobId] = set()
-
-    async def window(self, after: bytes, through: bytes, step: DiskStep) -> Window:
-        async with step():
-            page = await self._read_page(BlobId(after) or None, _PAGE_IDS)
-        if any(first >= second for first, second in pairwise((after, *page))):
-            # A listing that does not ascend might never end.
-            raise Unavailable("the inventory is not in ascending order")
-        if len(page) == _PAGE_IDS:
-            through = min(through, page[-1])
-        self._present = set(page)
-        return Window((blob for blob in page if blob <= through), through, {}, {})
-
-    async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
-        return [blob for blob in blobs if blob not in self._present]

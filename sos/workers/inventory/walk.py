@@ -22,7 +22,7 @@ from sos.catalog.schema.model import BlobId, BlobRecord, NodeId
 from sos.catalog.store.reading.holdings import read_holdings
 from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.client import CatalogClient
-from sos.workers.inventory.listing import Listing, Window
+from sos.workers.inventory.listing import LocalListing, Window
 from sos.workers.inventory.sizes import SizeCheck
 from sos.workers.repair.messages import Counts
 from sos.workers.resync.protocol import Outcomes
@@ -53,7 +53,7 @@ class InventoryWalk:
 
     node: NodeId
     access: CatalogClient
-    listing: Listing
+    listing: LocalListing
     verify: Verify
     counts: Counts
     step: DiskStep = nullcontext

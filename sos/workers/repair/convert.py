@@ -32,7 +32,7 @@ from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_fai
 from sos.workers.repair.orders import Orders
 from sos.workers.repair.ranges import PAGE_PAUSE_S, records_of
 from sos.workers.repair.rebalance import yield_to
-from sos.workers.replicas import unindexed
+from sos.workers.replicas.holder_sets import all_holder_sets
 from sos.workers.resync.pull import ROWS
 
 _ROUND_S: Final = 0.5
@@ -104,7 +104,7 @@ class Converter:
             final_schemes = (None, (await self._access.read(placement_policy)).erasure)
             sets = [
                 holder_set
-                for holder_set in await unindexed.holder_sets(self._access)
+                for holder_set in await all_holder_sets(self._access)
                 if holder_set.scheme not in final_schemes
             ]
             if not sets:

@@ -27,11 +27,9 @@ class Order(Struct, frozen=True, kw_only=True):
     conditions: Conditions
     after: bytes = b""
     through: bytes
-    # One of these may narrow the range: to some blobs, to some holder sets, or to the member's
-    # missing-replica rows.
+    # One of these may narrow the range: to some blobs, or to some holder sets.
     blobs: tuple[BlobId, ...] = ()
     sets: tuple[tuple[NodeId, ...], ...] = ()
-    reads_rows: bool = False
     scheme: Scheme | None = None  # The scheme of the blobs in ``sets``, or None for replicas.
     retries_lost: bool = False  # Also try the blobs without a holder.
 

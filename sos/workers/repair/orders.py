@@ -1,15 +1,13 @@
 """Sends the leader's orders to the members, and carries out those that this node receives.
 
 ``POST /range`` takes an ``Order``. Each piece of the response is a ``_Reply``, and closing the
-connection cancels the work. A member of an older release lacks the route, so the leader walks the
-range for it.
+connection cancels the work.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from copy import copy
-from functools import partial
 from typing import Final
 
 from msgspec import DecodeError, Struct, msgpack
@@ -18,32 +16,24 @@ from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, DiskFull, OutcomeUnknown, Unavailable
 from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
-from sos.base.timing.clock import IdSource
 from sos.blob.rpc.client import PeerClient
-from sos.blob.rpc.errors import Damaged, NotHere, PeerRefused
+from sos.blob.rpc.errors import Damaged, NotHere
 from sos.blob.rpc.exchange import PeerExchange
-from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.rpc.messages import Status
 from sos.blob.rpc.server import INVENTORY_LIMIT_MAX, PeerServer, receive_ids
-from sos.catalog.rules.replicas.drops import may_have_drops
-from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.model import NodeId
 from sos.link.jobs import Report
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.peers import MemberAddresses
 from sos.workers.erasure.recoder import Recoder
-from sos.workers.inventory.listing import PeerListing
 from sos.workers.inventory.passes import Inventory
-from sos.workers.inventory.walk import InventoryWalk
 from sos.workers.repair.messages import Counts, Order, Task
 from sos.workers.repair.ranges import MemberFiles, RangeWalk
 from sos.workers.replicas.replica_drop import ReplicaDropper
-from sos.workers.resync.protocol import request_outcomes
 from sos.workers.resync.pull import Puller
 
 ROUTE: Final = "/range"
 _REPLY_S: Final = 0.5
-_COMPARISON_BYTES: Final = 8
 
 
 class _Reply(Struct):
@@ -61,7 +51,6 @@ class Orders(Struct, frozen=True, kw_only=True):
     puller: Puller
     dropper: ReplicaDropper
     recoder: Recoder
-    ids: IdSource
     self_id: NodeId
 
     def serve(self, server: PeerServer) -> None:
@@ -86,23 +75,17 @@ class Orders(Struct, frozen=True, kw_only=True):
     async def _replies(self, node: NodeId, order: Order) -> AsyncGenerator[_Reply]:
         if not (found := self.members.of(frozenset((node,)))):
             raise Unavailable("it is not a member")
-        member = self._own_files()
-        if node != self.self_id:
-            try:
-                async with (
-                    self.peers.call(found[0], "POST", ROUTE, body=msgpack.encode(order)) as answer,
-                    aclosing(answer.body()) as body,
-                ):
-                    async for piece, _ in body:
-                        yield msgpack.decode(piece, type=_Reply)
-                return
-            except PeerRefused:
-                if self.access.peek(placement_policy).may_have_fragments:
-                    raise  # A cluster with fragments has no older member, so this is a failure.
-                member = self._older_files(found[0])
-        async with aclosing(self._carry_out(order, member)) as replies:
-            async for reply in replies:
-                yield reply
+        if node == self.self_id:
+            async with aclosing(self._carry_out(order)) as replies:
+                async for reply in replies:
+                    yield reply
+            return
+        async with (
+            self.peers.call(found[0], "POST", ROUTE, body=msgpack.encode(order)) as answer,
+            aclosing(answer.body()) as body,
+        ):
+            async for piece, _ in body:
+                yield msgpack.decode(piece, type=_Reply)
 
     async def _receive(self, exchange: PeerExchange) -> None:
         # The body is an order, and ``receive_ids`` serves only to limit its size.
@@ -117,21 +100,21 @@ class Orders(Struct, frozen=True, kw_only=True):
             await exchange.answer_body(pieces)
 
     async def _encoded_replies(self, order: Order) -> AsyncGenerator[tuple[bytes, int]]:
-        async with aclosing(self._carry_out(order, self._own_files())) as replies:
+        async with aclosing(self._carry_out(order)) as replies:
             async for reply in replies:
                 piece = msgpack.encode(reply)
                 yield piece, crc64nvme(piece)
 
-    async def _carry_out(self, order: Order, member: MemberFiles) -> AsyncGenerator[_Reply]:
+    async def _carry_out(self, order: Order) -> AsyncGenerator[_Reply]:
         counts = Counts()
 
         async def walk() -> str | None:
             try:
                 if order.task is Task.COMPARE:
-                    await member.compare(counts)
+                    await self.inventory.run_now(counts)
                 else:
                     await self.access.read(lambda _: None)  # A read barrier.
-                    await RangeWalk(order, member, self.access, counts).run()
+                    await RangeWalk(order, self._own_files(), self.access, counts).run()
             except (Unavailable, OutcomeUnknown, Corruption, DiskFull, OSError) as error:
                 return str(error)
             return None
@@ -148,35 +131,7 @@ class Orders(Struct, frozen=True, kw_only=True):
     def _own_files(self) -> MemberFiles:
         return MemberFiles(
             node=self.self_id,
-            compare=self.inventory.run_now,
             pull=self.puller.pull,
-            drop=self.dropper.drop,
-            recode=self.recoder.run,
-        )
-
-    def _older_files(self, member: PeerAddress) -> MemberFiles:
-        """Return the operations with which the leader acts for a member that lacks the route."""
-        token = self.ids.random_bytes(_COMPARISON_BYTES).hex()
-        pull = partial(
-            request_outcomes, member, peers=self.peers, puller=self.puller, self_id=self.self_id
-        )
-
-        async def compare(counts: Counts) -> None:
-            through = await self.access.read(lambda view: view.last_blob())
-            await InventoryWalk(
-                node=member.node,
-                access=self.access,
-                listing=PeerListing(partial(self.peers.inventory, member, comparison=token)),
-                # A release from before placement policies has no route to verify replicas. A pull
-                # corrects the holder list too, so it serves until the cluster has a policy.
-                verify=partial(pull, download=not self.access.peek(may_have_drops)),
-                counts=counts,
-            ).run(b"", through)
-
-        return MemberFiles(
-            node=member.node,
-            compare=compare,
-            pull=pull,
             drop=self.dropper.drop,
             recode=self.recoder.run,
         )

@@ -22,7 +22,6 @@ from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Change, Encode, Planner, Replace
 from sos.workers.erasure.batches import Recoding, in_batches
 from sos.workers.repair.messages import Counts, Order, Task
-from sos.workers.replicas import unindexed
 from sos.workers.resync.protocol import Outcomes
 from sos.workers.resync.pull import ROWS
 
@@ -34,10 +33,9 @@ _Pull = Callable[[Sequence[BlobId]], AsyncGenerator[Outcomes]]
 
 
 class MemberFiles(Struct, frozen=True, kw_only=True):
-    """The operations on one member's replicas. All of them update the catalog."""
+    """The operations on this node's replicas. All of them update the catalog."""
 
     node: NodeId
-    compare: Callable[[Counts], Awaitable[object]]
     pull: _Pull
     drop: Callable[[Sequence[Surplus]], Awaitable[list[Surplus]]]
     recode: Callable[[Sequence[Recoding]], Awaitable[list[bool]]]
@@ -184,11 +182,8 @@ class RangeWalk:
     async def _share_of_range(self) -> AsyncIterator[list[BlobRecord]]:
         order = self._order
         after = self._order.after
-        read_page: Callable[..., list[BlobRecord]] = View.blobs
-        if order.reads_rows:
-            read_page = partial(unindexed.missing_page, node=self._member.node)
         while True:
-            page = self._access.peek(partial(read_page, after=after, limit=ROWS))
+            page = self._access.peek(partial(View.blobs, after=after, limit=ROWS))
             page = [record for record in page if record.blob <= order.through]
             self._counts.examined += len(page)
             yield [*filter(self._is_own_record, self._access.peek(partial(placed_blobs, page)))]

@@ -39,7 +39,7 @@ from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
 from sos.workers.repair.orders import Orders
 from sos.workers.repair.ranges import PAGE_PAUSE_S, placed_blobs
-from sos.workers.replicas import unindexed
+from sos.workers.replicas.holder_sets import all_holder_sets
 from sos.workers.resync.pull import ROWS
 
 _ROUND_S: Final = 1.0
@@ -225,7 +225,7 @@ class Rebalancer:
     async def _refresh_fragment_count(self) -> None:
         """Count the fragments of all encoded blobs, for the total that the progress shows."""
         if self._access.peek(placement_policy).may_have_fragments:
-            sets = await unindexed.holder_sets(self._access)
+            sets = await all_holder_sets(self._access)
             self._fragment_count = sum(
                 holder_set.blob_count * holder_set.scheme.total
                 for holder_set in sets

@@ -28,7 +28,7 @@ from sos.service.replicas.plan import Planner
 from sos.shared.redundancy import Scheme
 from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
 from sos.workers.repair.orders import Orders
-from sos.workers.replicas import unindexed
+from sos.workers.replicas.holder_sets import holder_sets
 
 _ORDER_SETS: Final = 64  # Keeps an order within one frame.
 _URGENT_CHECK_S: Final = 10.0
@@ -67,11 +67,11 @@ class Resync:
         elif planner.redundancy.is_full_replication:
             # Under full replication, a member is in sync only once it has every blob. A repair
             # therefore follows the comparison, and the job reports the figures of that repair.
-            lacking = await self._orders.send(
+            await self._orders.send(
                 job.node, comparison, lambda latest: report(Counts(examined=latest.examined))
             )
             await self._access.read(lambda _: None)
-            counts = await self._repair(job, self._rounds(job, order, planner, lacking), report)
+            counts = await self._repair(job, self._rounds(job, order, planner), report)
         else:
             counts = await self._orders.send(job.node, comparison, report)
         # The member's reports are acknowledged before they are visible here, and the core acts on
@@ -126,7 +126,7 @@ class Resync:
             spare = _spare_files(running.sets[0], running.scheme, planner)
             urgent = {
                 (holder_set.scheme, holder_set.holders): holder_set
-                async for holder_set in unindexed.indexed_sets(self._access)
+                async for holder_set in holder_sets(self._access)
                 if 0 <= _spare_files(holder_set.holders, holder_set.scheme, planner) < spare
                 and _concerns(job, holder_set, planner)
             }
@@ -141,30 +141,15 @@ class Resync:
                 yield order
 
     async def _rounds(
-        self, job: ResyncMember, order: Order, planner: Planner, lacking: Counts | None = None
+        self, job: ResyncMember, order: Order, planner: Planner
     ) -> AsyncIterator[_Round]:
-        """Yield the member's orders, one round at a time. Each holder set is in one round only.
-
-        ``lacking`` is the result of the comparison that has just run, if any.
-        """
-        if self._access.peek(View.lists_missing_replicas):
-            # After a comparison, walk all blobs and not just the missing-replica rows. Those rows
-            # are complete only once the member has tried every blob that it lacks.
-            if lacking is not None:
-                yield (
-                    [order] if lacking.blobs_total else [],
-                    lacking.blobs_total,
-                    lacking.bytes_total,
-                )
-            elif rows := self._access.peek(lambda view: view.member_replicas(job.node)):
-                yield [replace(order, reads_rows=True)], rows.blobs_missing, rows.bytes_missing
-            return
+        """Yield the member's orders, one round at a time. Each holder set is in one round only."""
         # The other members' work moves blobs into new sets, so the sets are read repeatedly.
         visited: set[tuple[Scheme | None, tuple[NodeId, ...]]] = set()
-        while self._access.peek(View.has_holder_index):
+        while True:
             sets = [
                 holder_set
-                async for holder_set in unindexed.indexed_sets(self._access)
+                async for holder_set in holder_sets(self._access)
                 if (holder_set.scheme, holder_set.holders) not in visited
                 and _concerns(job, holder_set, planner)
             ]

@@ -31,7 +31,7 @@ from sos.workers.repair.messages import (
 )
 from sos.workers.repair.orders import Orders
 from sos.workers.repair.rebalance import Rebalancer
-from sos.workers.replicas import unindexed
+from sos.workers.replicas.holder_sets import holder_sets
 
 _ROUND_S: Final = 0.5
 _SETTLE_ROUNDS: Final = 2  # The last replica of a write usually arrives within this many rounds.
@@ -91,26 +91,15 @@ class Surveyor:
         access = self._access
         planner = access.peek(partial(Planner.of, conditions))
         found = _Findings(planner, settled_index, index)
-        if access.peek(View.lists_missing_replicas):
-            for node in found.backlogs:
-                async for holder_set, oldest in unindexed.oldest_missing(
-                    access, node, planner.is_lost
-                ):
-                    found.add(holder_set, oldest, (node,))
-        elif access.peek(View.has_holder_index):
-            async for holder_set in unindexed.indexed_sets(access):
-                plan = planner.for_scheme(holder_set.scheme)
-                if (nodes := plan.candidates(holder_set.holders)) or plan.shortfall(
-                    holder_set.holders
-                ):
-                    first = partial(
-                        View.ids_held_by,
-                        holders=holder_set.holders,
-                        limit=1,
-                        scheme=holder_set.scheme,
-                    )
-                    for oldest in access.peek(first):
-                        found.add(holder_set, oldest, nodes)
+        async for holder_set in holder_sets(access):
+            holders = holder_set.holders
+            plan = planner.for_scheme(holder_set.scheme)
+            if (nodes := plan.candidates(holders)) or plan.shortfall(holders):
+                first = partial(
+                    View.ids_held_by, holders=holders, limit=1, scheme=holder_set.scheme
+                )
+                for oldest in access.peek(first):
+                    found.add(holder_set, oldest, nodes)
         return found
 
     def _advance(self, remaining: Tally | None) -> None:

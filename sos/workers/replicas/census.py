@@ -15,7 +15,7 @@ from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.catalog.store.reading.views import View
 from sos.link.jobs import Job
-from sos.workers.replicas.unindexed import holder_sets
+from sos.workers.replicas.holder_sets import all_holder_sets
 
 if TYPE_CHECKING:
     from sos.service.catalog_access.client import CatalogClient
@@ -40,10 +40,7 @@ class TakeCensus(Job[None, Counted], frozen=True):
         index = catalog.peek(lambda view: view.applied_index)
         redundancy = self.scope.redundancy()
         tally = Tally(self.scope)
-        are_all_compared = all(
-            member.is_compared for member in self.scope.members if member.is_reachable
-        )
-        sets = await holder_sets(catalog, redundancy.reachable if are_all_compared else ())
+        sets = await all_holder_sets(catalog)
         short_from = index
         for start in range(0, len(sets), _PAGE_SETS):
             page = sets[start : start + _PAGE_SETS]
@@ -72,9 +69,7 @@ class TakeCensus(Job[None, Counted], frozen=True):
 
 
 def _oldest_upload(sets: list[HolderSet], view: View) -> int:
-    """Return the index at which the oldest upload in ``sets`` began, or 0 if that is unknown."""
-    if not view.has_holder_index():
-        return 0
+    """Return the index at which the oldest upload in ``sets`` began."""
     oldest = [
         record
         for holder_set in sets

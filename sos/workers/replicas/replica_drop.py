@@ -25,7 +25,7 @@ from sos.catalog.schema.replicas.drops import DROPS_MAX, DropReplicas, Surplus
 from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.peers import MemberAddresses
-from sos.workers.resync.protocol import request_outcomes
+from sos.workers.resync.protocol import request_verification
 from sos.workers.resync.pull import Puller
 
 __all__ = ["ReplicaDropper", "Surplus"]
@@ -47,9 +47,7 @@ class ReplicaDropper:
     ) -> None:
         self._access = access
         self._members = members
-        self._request = partial(
-            request_outcomes, peers=peers, puller=puller, self_id=self_id, download=False
-        )
+        self._request = partial(request_verification, peers=peers, puller=puller, self_id=self_id)
 
     async def drop(self, surplus: Sequence[Surplus]) -> list[Surplus]:
         """Have each ``keep`` node read its replica, then drop the replicas that are still surplus.

@@ -1,4 +1,4 @@
-"""The request that makes a member pull or verify replicas, and the format of its results.
+"""The request that makes a member verify replicas, and the format of its results.
 
 The request is a list of blob ids. The response has 16 bytes of id and one byte of result for each
 blob. ``pull`` does the work.
@@ -15,11 +15,9 @@ from sos.blob.rpc.handshake import PeerAddress
 from sos.blob.store.format import BLOB_ID_BYTES
 from sos.catalog.schema.model import BlobId, NodeId
 
-ROUTE: Final = "/pull"
 VERIFY_ROUTE: Final = "/verify"
 _OUTCOME_BYTES: Final = BLOB_ID_BYTES + 1
-# Each page ends with a pseudo id: this prefix followed by ``begun_bytes``. An older leader ignores
-# ids that it did not request.
+# Each page ends with a pseudo id: this prefix followed by ``begun_bytes``.
 _PROGRESS_PREFIX: Final = b"\xff" * 8
 
 
@@ -47,24 +45,22 @@ class LocalPuller(Protocol):
     ) -> AsyncGenerator[Outcomes]: ...
 
 
-async def request_outcomes(
+async def request_verification(
     member: PeerAddress,
     blobs: Sequence[BlobId],
     *,
     peers: PeerClient,
     puller: LocalPuller,
     self_id: NodeId,
-    download: bool = True,
 ) -> AsyncGenerator[Outcomes]:
-    """Run ``Puller.pull`` on ``member``, which may be this node. Raises: Unavailable."""
+    """Verify replicas on ``member``, which may be this node. Raises: Unavailable."""
     if member.node == self_id:
-        async with aclosing(puller.pull(blobs, download=download)) as pages:
+        async with aclosing(puller.pull(blobs, download=False)) as pages:
             async for outcomes in pages:
                 yield outcomes
         return
-    route = ROUTE if download else VERIFY_ROUTE
     async with (
-        peers.call(member, "POST", route, body=b"".join(blobs)) as answer,
+        peers.call(member, "POST", VERIFY_ROUTE, body=b"".join(blobs)) as answer,
         aclosing(answer.body()) as body,
     ):
         async for piece, _ in body:

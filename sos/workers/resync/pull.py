@@ -42,7 +42,7 @@ from sos.catalog.store.reading.drops import read_fences
 from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.peers import MemberAddresses
-from sos.workers.resync.protocol import ROUTE, VERIFY_ROUTE, Outcomes, Pulled, as_pieces
+from sos.workers.resync.protocol import VERIFY_ROUTE, Outcomes, Pulled, as_pieces
 
 # Catalog rows per page. A page blocks the gateway for about a millisecond.
 ROWS: Final = 256
@@ -143,9 +143,8 @@ class Puller:
         self._batch_slots = asyncio.Semaphore(RESYNC_PARALLEL_BUNDLES)
 
     def serve(self, server: PeerServer) -> None:
-        """Accept pull requests from the leader's gateway on the blob port."""
-        server.add_route("POST", ROUTE, partial(self._pull_route, download=True))
-        server.add_route("POST", VERIFY_ROUTE, partial(self._pull_route, download=False))
+        """Accept the other members' requests to verify replicas."""
+        server.add_route("POST", VERIFY_ROUTE, self._verify_route)
 
     async def pull(
         self, blobs: Sequence[BlobId], *, download: bool = True
@@ -423,11 +422,11 @@ class Puller:
             return None
         return reported
 
-    async def _pull_route(self, exchange: PeerExchange, *, download: bool) -> None:
+    async def _verify_route(self, exchange: PeerExchange) -> None:
         received = await receive_ids(exchange, RESYNC_BATCH_BLOBS)
         if received is None:
             return
-        pages = self.pull(split_ids(received), download=download)
+        pages = self.pull(split_ids(received), download=False)
         async with aclosing(as_pieces(pages)) as pieces:
             await exchange.answer_body(pieces)
 

@@ -47,8 +47,7 @@ ROUTE: Final = "/snapshot/"
 SERVED: Final = "outgoing"  # A subdirectory of DATA/catalog.
 _TOKEN_HEX: Final = 32
 _PART: Final = ".part"
-# How long a fetch waits for the peer to write more of a snapshot. A peer of an older release
-# reports no progress, and must write all of it in this time.
+# How long a fetch waits for the peer to write more of a snapshot.
 _WRITE_S_MAX: Final = 600.0
 # Consecutive attempts without progress. A transfer over a slow link can take hours.
 _ATTEMPTS_MAX: Final = 8

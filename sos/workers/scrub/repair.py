@@ -235,28 +235,23 @@ class ScrubRepairer:
     def _next_candidates(self, view: View) -> tuple[list[BlobId], _ScanPosition]:
         """Return the next blobs that may be lost, and the position after them.
 
-        Under full replication they are this node's missing replicas. Otherwise they are the blobs
-        of the holder sets with too few members.
+        They are the blobs of the holder sets with too few members.
         """
         last, after = self._scanned
-        if view.lists_missing_replicas():
-            last = None
-            page = [row.blob for row in view.missing_replica_rows(self._self_id, after, PAGE_ROWS)]
-        else:
-            if last is None or not after:
-                rest = view.holder_sets(last.holders, last.scheme) if last else view.holder_sets()
-                sets = list(islice(rest, PAGE_ROWS))
-                redundancy = self._members.redundancy(placement_policy(view))
-                lost = (
-                    holder_set
-                    for holder_set in sets
-                    if redundancy.of(holder_set.scheme).is_lost(holder_set.holders)
-                )
-                last = next(lost, None)
-                after = b""
-                if last is None:
-                    return [], _ScanPosition(sets[-1] if len(sets) == PAGE_ROWS else None)
-            page = view.ids_held_by(last.holders, after, PAGE_ROWS, last.scheme)
+        if last is None or not after:
+            rest = view.holder_sets(last.holders, last.scheme) if last else view.holder_sets()
+            sets = list(islice(rest, PAGE_ROWS))
+            redundancy = self._members.redundancy(placement_policy(view))
+            lost = (
+                holder_set
+                for holder_set in sets
+                if redundancy.of(holder_set.scheme).is_lost(holder_set.holders)
+            )
+            last = next(lost, None)
+            after = b""
+            if last is None:
+                return [], _ScanPosition(sets[-1] if len(sets) == PAGE_ROWS else None)
+        page = view.ids_held_by(last.holders, after, PAGE_ROWS, last.scheme)
         return page, _ScanPosition(last, page[-1] if len(page) == PAGE_ROWS else b"")
 
     async def _quarantine(self, checked: Checked) -> bool:

@@ -7,15 +7,13 @@ import pytest
 
 from sos.node.drives.returning import read_node
 from sos.raft.log.format import HEADER_BYTES
-from tests.support.cluster.checkpoints import ALWAYS_SLOW, WAIT_S, Writer
+from tests.support.cluster.checkpoints import ALWAYS_SLOW, Writer
 from tests.support.cluster.membership import run_sos
-from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import (
     check_all,
     make_bucket,
 )
-from tests.support.cluster.releases import RELEASE_0_7_0, checkout
-from tests.support.release import features
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="commits sync on other systems"),
@@ -79,27 +77,5 @@ def test_recover_with_a_corrupt_old_entry_keeps_every_write(writer):
     recovered = run_sos("recover", str(node.data), "--only", node.name, "--yes")
 
     assert recovered.returncode == 0, recovered.stderr
-    writer.restart()
-    check_all(writer.cluster, writer.written)
-
-
-@pytest.mark.long
-def test_0_7_0_refuses_a_torn_catalog_and_changes_nothing(writer, tmp_path_factory):
-    node = writer.node
-    old = checkout(RELEASE_0_7_0, tmp_path_factory.mktemp("old"))
-    writer.lose_unsynced_pages()
-    torn = writer.file.read_bytes()
-
-    node.program = old
-    writer.cluster.start_node(node)
-    assert node.process.wait(WAIT_S) == 2
-    node.process = None
-    for command, *flags in (["verify"], ["recover", "--only", node.name, "--yes"]):
-        refused = features.run_sos(old, command, node.data, *flags)
-        assert refused.returncode != 0
-        assert "version 4" in refused.stderr
-
-    assert writer.file.read_bytes() == torn
-    node.program = REPOSITORY
     writer.restart()
     check_all(writer.cluster, writer.written)

@@ -19,7 +19,7 @@ from tests.support.cluster.drives import (
 )
 from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.faults.capabilities import needs
 from tests.support.faults.points import armed
 from tests.support.faults.tmpfs import small_disk
@@ -59,7 +59,7 @@ def test_growth_survives_a_crash_at_each_step_and_then_the_loss_of_the_first_dri
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_node_of_0_6_0_with_its_own_settings_grows_to_five_drives(tmp_path, tmp_path_factory):
+def test_node_of_0_9_0_with_its_own_settings_grows_to_five_drives(tmp_path, tmp_path_factory):
     machine = empty_drives(tmp_path, 5)
     node, blobs, ca = machine.drives[3], tmp_path / "blobs", tmp_path / "ca.crt"
     blobs.mkdir()
@@ -67,10 +67,10 @@ def test_node_of_0_6_0_with_its_own_settings_grows_to_five_drives(tmp_path, tmp_
     flags = ("--name", "d2", "--https", "true", "--blob-dir", blobs)
     (port,) = free_ports(1, in_a_row=2)
     with (
-        chdir(checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("old"))),
+        chdir(checkout(RELEASE_0_9_0, tmp_path_factory.mktemp("old"))),
         machine.running(
             *("serve", node, *flags, "--listen", f"127.0.0.2:{port}"),
-            prefix=("env", "-u", "SOS_ALLOW_SHARED_DISKS", f"SOS_CLUSTER_KEY={'k' * 32}"),
+            prefix=("env", f"SOS_CLUSTER_KEY={'k' * 32}"),
         ),
     ):
         machine.wait_ready(1)

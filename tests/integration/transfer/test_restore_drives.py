@@ -22,7 +22,6 @@ from tests.support.cluster.encryption import SSE_S3
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import content, until
 from tests.support.cluster.operator import s3_client
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.cluster.restores import (
     LARGE,
     SMALL,
@@ -45,11 +44,10 @@ MASTER_KEY = content("master key", 32)
 
 @pytest.fixture(scope="module")
 def original(tmp_path_factory):
-    """A backup that 0.6.0 made of an encrypting single node."""
+    """A backup of an encrypting single node."""
     directory = tmp_path_factory.mktemp("original")
     with Cluster(directory, count=1, environment={"SOS_MASTER_KEY": MASTER_KEY.hex()}) as cluster:
         (node,) = cluster.nodes
-        node.program = checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("program"))
         cluster.start(ready_s=WAIT_S)
         s3 = s3_client(node)
         fill(s3, "data")

@@ -48,8 +48,6 @@ def is_repaired(node):
     """Return whether each blob has the replica count on members that are not out or leaving."""
     with catalog_view(node) as view:
         policy = placement_policy(view)
-        if not view.has_holder_index():
-            return False
         counted = set(Placement(policy, view.members()).eligible)
         return all(len(counted & {*one.holders}) == policy.replicas for one in view.holder_sets())
 

@@ -1,6 +1,7 @@
 """A simulated cluster with erasure coding, which a test drives step by step."""
 
 from contextlib import contextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -85,4 +86,4 @@ def without_orphan_sweep(monkeypatch):
     monkeypatch.setattr(
         "sos.cluster.schedulers.gc_watermark.WatermarkSamples.floor", lambda _: None
     )
-    monkeypatch.setattr("sos.workers.gc._may_abandon", lambda _: False)
+    monkeypatch.setattr("sos.workers.gc.GarbageCollector.abandon_fragments", AsyncMock())

@@ -5,6 +5,7 @@ from copy import replace
 from types import SimpleNamespace
 
 from sos.base.errors import Unavailable
+from sos.base.features import LEVEL
 from sos.catalog.schema.commands import RaiseGcWatermark, ReportHolders
 from sos.catalog.schema.model import BlobBody
 from sos.catalog.schema.replicas.placement import SetReplicas
@@ -89,5 +90,6 @@ def _key(blob):
 
 @contextmanager
 def worker_catalog(directory, replicas):
-    with closing(CatalogStore.create(directory / "catalog", formation())) as store:
+    record = replace(formation(), level=LEVEL)
+    with closing(CatalogStore.create(directory / "catalog", record)) as store:
         yield WorkerCatalog(store, replicas)

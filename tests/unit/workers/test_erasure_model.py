@@ -68,7 +68,7 @@ def test_no_schedule_of_encoding_loses_a_blob(instance):
 def test_search_finds_a_violation_without_each_check_of_apply(
     monkeypatch, check, answer, instance, wrong
 ):
-    monkeypatch.setattr(f"sos.catalog.rules.{check}", lambda *_: answer)
+    monkeypatch.setattr(f"sos.catalog.rules.replicas.{check}", lambda *_: answer)
     found = search(INSTANCES[instance])
     assert found.wrong == wrong, found
 

@@ -4,15 +4,16 @@ import asyncio
 import random
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
+from copy import replace
 from dataclasses import dataclass, field
 from functools import partial
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
+from msgspec import msgpack
 
 from sos.base.errors import Corruption, DiskFull, Unavailable
-from sos.base.features import LEVEL
 from sos.base.limits import (
     MIB,
     RESYNC_BUNDLE_BLOB_BYTES,
@@ -20,24 +21,21 @@ from sos.base.limits import (
     RESYNC_PARALLEL,
 )
 from sos.base.reporting.metrics import Metrics
-from sos.base.timing.clock import SystemClock, SystemIds
+from sos.base.timing.clock import SystemClock
 from sos.blob.rate_limit import DiskBudget, unthrottled
 from sos.blob.rpc.batch_fetch import WantedBlob
-from sos.blob.rpc.errors import PeerRefused
 from sos.blob.rpc.handshake import PeerAddress
-from sos.blob.rpc.server import split_ids
 from sos.blob.store.inventory import SortedIds
-from sos.catalog.schema.commands import RaiseLevel, ReportHolders
+from sos.catalog.schema.commands import ReportHolders
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.reading.views import View
 from sos.service.replicas.plan import Conditions
 from sos.workers.inventory.passes import Inventory
-from sos.workers.repair.messages import ResyncMember
-from sos.workers.repair.orders import Orders
+from sos.workers.repair.messages import Order, ResyncMember
+from sos.workers.repair.orders import ROUTE, Orders
 from sos.workers.repair.resync import Resync
 from sos.workers.resync import pull as puller_module
-from sos.workers.resync.protocol import as_pieces
 from sos.workers.resync.pull import Puller
 from tests.support.samples.catalog import NODES
 from tests.support.samples.worker_catalog import worker_catalog
@@ -53,7 +51,7 @@ def blob(number: int) -> BlobId:
 
 @dataclass
 class FakeBundles:
-    """A fake batch reader. By default it supplies nothing, like holders of an older release."""
+    """A fake batch reader. By default it supplies nothing."""
 
     disk: FakeDisk
     gives: frozenset[BlobId] = frozenset()
@@ -108,9 +106,6 @@ class FakeDisk:
     async def verify(self, *, blob_id: BlobId, **_: object) -> bool:
         return blob_id in self.here
 
-    async def inventory(self, after: BlobId | None, limit: int) -> list[BlobId]:
-        return [name for name in sorted(self.here) if after is None or name > after][:limit]
-
     async def list_ids(self, names, after, through):
         ids = SortedIds(b"".join(sorted(b for b in self.here if after < b <= through)))
         return {"": [("00", ids)]}
@@ -132,34 +127,16 @@ class FakeDisk:
         return True
 
 
-class OlderMember:
-    """The blob port of a release that pulls and verifies lists of blobs, but takes no ranges."""
+class BlobPort:
+    """Passes the leader's orders to the member's side of the route."""
 
-    def __init__(self, disk, puller):
-        self._disk, self._puller = disk, puller
-        self.requests = []
-        self.comparisons = []  # The token of each inventory page.
-        self.page_count_max = None
-
-    async def inventory(self, _, after, limit, *, comparison):
-        self.comparisons.append(comparison)
-        return await self._disk.inventory(after, limit)
+    orders = None
 
     @asynccontextmanager
     async def call(self, peer, method, target, *, body):
-        if target not in ("/pull", "/verify"):
-            raise PeerRefused("no such route")
-        blobs = split_ids(body)
-        self.requests.append(len(blobs))
-
-        async def pieces():
-            count = 0
-            async for piece in as_pieces(self._puller.pull(blobs, download=target == "/pull")):
-                yield piece
-                if (count := count + 1) == self.page_count_max:
-                    return
-
-        yield SimpleNamespace(body=pieces)
+        assert (method, target) == ("POST", ROUTE)
+        order = msgpack.decode(body, type=Order)
+        yield SimpleNamespace(body=partial(self.orders._encoded_replies, order))
 
 
 class Bed:
@@ -183,7 +160,7 @@ class Bed:
             on_missed=self.missed.append,
             take_back=lambda _: asyncio.sleep(0),
         )
-        self.peers = OlderMember(self.disk, self.puller)
+        self.peers = BlobPort()
 
     def add(self, *numbers, holders=(N1,), size=SIZE):
         self.catalog.add(*map(blob, numbers), holders=holders, size_bytes=size)
@@ -218,10 +195,10 @@ class Bed:
             puller=self.puller,
             dropper=SimpleNamespace(drop=None),
             recoder=SimpleNamespace(run=None),
-            ids=SystemIds(),
-            self_id=self.leader,
+            self_id=N2,
         )
-        resync = Resync(self.catalog, orders, Metrics())
+        self.peers.orders = orders
+        resync = Resync(self.catalog, replace(orders, self_id=self.leader), Metrics())
         conditions = Conditions(reachable=(N1, N2, N3), full=(N1, N3))
 
         async def run_jobs():
@@ -233,28 +210,19 @@ class Bed:
         return asyncio.run(run_jobs())
 
 
-@pytest.fixture(params=["all", "all without an index", "two replicas"])
+@pytest.fixture(params=["all", "two replicas"])
 def bed(request, tmp_path, monkeypatch):
     """Pages and batches are small, so that a few hundred blobs cross their boundaries."""
     monkeypatch.setattr("sos.workers.repair.ranges.ROWS", 7)
     monkeypatch.setattr("sos.workers.repair.ranges.RESYNC_BATCH_BLOBS", BATCH_BLOBS)
     monkeypatch.setattr("sos.workers.repair.orders._REPLY_S", 0.001)
-    monkeypatch.setattr("sos.workers.inventory.listing._PAGE_IDS", 3)
     monkeypatch.setattr("sos.workers.inventory.walk._ROWS", 7)
     monkeypatch.setattr("sos.workers.inventory.walk.RESYNC_BATCH_BLOBS", BATCH_BLOBS)
     with worker_catalog(tmp_path, 2 if request.param == "two replicas" else None) as catalog:
-        if request.param == "all":
-            catalog.do(RaiseLevel(level=LEVEL))
         yield Bed(catalog)
 
 
-@pytest.fixture
-def older(bed):
-    bed.leader = N1
-    return bed
-
-
-@pytest.mark.parametrize("leader", [N1, N2], ids=["older member", "own range"])
+@pytest.mark.parametrize("leader", [N1, N2], ids=["other member", "own range"])
 def test_full_comparison_finds_replicas_not_listed_as_missing(bed, leader):
     """Exactly the absent blobs are pulled, and the listed ones among them count as lost."""
     listed, unlisted = set(range(1, 60, 2)), set(range(2, 60, 4))
@@ -302,30 +270,6 @@ def test_member_with_a_full_disk_fetches_nothing(bed):
 
     assert (bed.missing(), bed.disk.pulled, bed.disk.bundles.asked) == ({1, 3}, [], [])
     assert not any(lost for _, lost in bed.reports)
-
-
-def test_all_pages_belong_to_one_comparison_and_to_no_other(older):
-    """The token tells a member's gateways which of their scans are too old."""
-    older.add(*range(1, 8), holders=(N1, N2))
-    older.disk.here = set(map(blob, range(1, 8)))
-
-    older.run()
-    older.run()
-
-    first, second = older.peers.comparisons[:3], older.peers.comparisons[3:]
-    assert (len(set(first)), len(set(second)), len({*first, *second})) == (1, 1, 2)
-
-
-def test_an_inventory_that_does_not_ascend_fails_the_comparison(older):
-    """A buggy member must not keep the leader in an endless merge."""
-    older.add(1, 2, 3, holders=(N1, N2))
-
-    async def inventory(*_, **__):
-        return [blob(2), blob(1)]
-
-    older.peers.inventory = inventory
-    with pytest.raises(Unavailable, match="ascend"):
-        older.run()
 
 
 def test_repair_reads_only_the_affected_blobs(bed):
@@ -389,20 +333,6 @@ def test_results_share_a_report_and_the_last_are_not_delayed(bed):
     assert [len(gained) for gained, _ in bed.reports] == [100]
 
 
-def test_truncated_response_fails_the_job_without_repeating_pulls(older):
-    older.add(*range(1, 101))
-    older.peers.page_count_max = 4
-    with pytest.raises(Unavailable), patch.object(puller_module, "GATHER_S", 0):
-        older.run()
-    assert 0 < len(older.missing()) < 100
-    older.peers.page_count_max = None
-
-    older.run()
-
-    assert sorted(older.disk.pulled) == [blob(n) for n in range(1, 101)]
-    assert not older.missing()
-
-
 def test_blob_deleted_meanwhile_is_no_failure_and_leaves_no_file(bed):
     """P14: the pull unlinks the file itself if it arrives after garbage collection has passed."""
     bed.add(1, 2, 3, 4)
@@ -439,15 +369,16 @@ def test_replica_lost_before_its_report_is_not_counted(bed):
     assert bed.missing() == {1}
 
 
-def test_messages_and_parallel_pulls_are_bounded(older):
+def test_batches_and_parallel_pulls_are_bounded(bed):
     """P18: a crash repeats at most the blobs that were in flight."""
-    older.add(1, 2, size=70 * MIB)
-    older.add(*range(3, 2 * BATCH_BLOBS + 8))
+    bed.add(1, 2, size=70 * MIB)
+    bed.add(*range(3, 2 * BATCH_BLOBS + 8))
 
-    older.run()
+    with patch.object(bed.puller, "pull", wraps=bed.puller.pull) as pull:
+        bed.run()
 
-    assert older.peers.requests == [1, 1, BATCH_BLOBS, BATCH_BLOBS, 5]
-    assert 1 < older.disk.at_once_max <= RESYNC_PARALLEL
+    assert [len(call.args[0]) for call in pull.mock_calls] == [1, 1, BATCH_BLOBS, BATCH_BLOBS, 5]
+    assert 1 < bed.disk.at_once_max <= RESYNC_PARALLEL
 
 
 def test_small_blobs_are_batched_and_omitted_ones_pulled_singly(bed):

@@ -15,7 +15,6 @@ from msgspec import Struct
 from sos import __version__
 from sos.admin.client import AdminRefused, AdminUnreachable
 from sos.base import failpoints
-from sos.base.features import LEVEL_LARGE_STORES
 from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import SystemClock
 from sos.blob.rate_limit import average_throttle
@@ -43,7 +42,6 @@ lazy from sos.tools.transfer.downloaded_export import download_export
 _RETRY_S_MAX: Final = 15.0
 _SNAPSHOTS_MAX: Final = 6
 _NAMED_MAX: Final = 1000
-_NOT_FOUND: Final = 404
 _NO_SPACE: Final = 507
 
 
@@ -113,12 +111,7 @@ async def _open_any_export(client: BulkClient) -> AsyncIterator[Export]:
             if no_space.status != _NO_SPACE:
                 raise
             # This module loads the whole catalog store, whose memory other backups do not need.
-            try:
-                export = await stack.enter_async_context(download_export(client))
-            except BulkRefused as error:
-                if error.status == _NOT_FOUND:  # The node runs an older release.
-                    raise no_space from error
-                raise
+            export = await stack.enter_async_context(download_export(client))
         yield export
 
 
@@ -193,8 +186,7 @@ class _Backup:
         async with _open_any_export(client) as export:
             if export.info.index < self._hold.index:
                 raise BackupError("the snapshot is older than its hold: check --admin")
-            if export.info.level >= LEVEL_LARGE_STORES:
-                await self._hold.narrow(export.info.index)
+            await self._hold.narrow(export.info.index)
             failpoints.hit("backup.snapshot.taken")
             lineage, bucket_count = await _read_identity(export)
             base = await self._choose_base(backup_ids, lineage, export.info.cluster_id.hex())

@@ -29,7 +29,6 @@ from sos.admin.operations.backups import (
     HeldSnapshot,
     NewHold,
 )
-from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Operation
 from sos.base.errors import SosError
 from sos.net.address import Address
@@ -95,10 +94,6 @@ class _Nodes:
 
 
 def _error_of(admin: Address, response: AdminResponse) -> SosError:
-    if response.code == Code.UNKNOWN_OPERATION:
-        return AdminRefused(
-            f"the node at {admin} runs an older release: a backup needs every member upgraded"
-        )
     kind = AdminUnreachable if response.status >= 500 or response.status == 429 else AdminRefused
     return kind(response.describe(admin))
 
@@ -115,7 +110,7 @@ class Hold:
         self._is_narrow = False
 
     async def narrow(self, snapshot_index: int) -> None:
-        """Keep only the blobs of this snapshot. This needs feature level 19. Raises: HoldLost."""
+        """Keep only the blobs of this snapshot. Raises: HoldLost."""
         self._is_narrow = True
         body = HeldSnapshot(hold=self._id, index=snapshot_index)
         try:

@@ -10,7 +10,7 @@ from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.cluster.monitors.under_replication import UnderReplicationMonitor
 from sos.cluster.schedulers.resync import MemberView
 from sos.status.capacity_types import StorageReport
-from sos.workers.replicas.unindexed import holder_sets
+from sos.workers.replicas.holder_sets import all_holder_sets
 from tests.support.clock import ManualClock
 from tests.support.job_gateway import JobGateway
 from tests.support.samples.catalog import NODES, blob_body, blob_id, put
@@ -151,7 +151,7 @@ def test_blob_that_changes_its_set_during_the_job_is_counted_once(leader, blob, 
     async def move(_):
         catalog.set_holders(moving.blob, holders=first.holders)
 
-    monkeypatch.setattr("sos.workers.replicas.unindexed._ROWS", 1)
+    monkeypatch.setattr("sos.workers.replicas.holder_sets._ROWS", 1)
     monkeypatch.setattr(asyncio, "sleep", move)
-    assert asyncio.run(holder_sets(catalog)) == [first, last]
+    assert asyncio.run(all_holder_sets(catalog)) == [first, last]
     assert catalog.record(moving.blob).holders == first.holders

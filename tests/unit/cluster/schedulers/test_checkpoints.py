@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from sos.base.errors import DiskFull, FatalStop
+from sos.base.features import LEVEL
 from sos.base.limits import GIB, MIB
 from sos.base.timing.clock import SystemIds
 from sos.catalog.schema.commands import RaiseLevel
@@ -46,13 +47,13 @@ def scheduler(tmp_path):
 
 @pytest.fixture
 def run(scheduler):
-    def run(sync_s, updates=10, level=18):
+    def run(sync_s, updates=10):
         """Write beside each update, and return whether the catalog then uses checkpoints."""
         for _ in range(updates):
             scheduler.sync_times.note(sync_s)
             scheduler.update()
             scheduler.worker.call.end()
-            scheduler.store.apply([log.entry(RaiseLevel(level=level))])
+            scheduler.store.apply([log.entry(RaiseLevel(level=LEVEL))])
         return bool(read_records(scheduler.store.file))
 
     log = Log()
@@ -72,8 +73,8 @@ def test_mode_follows_lasting_changes_of_the_disk(scheduler, run):
     assert not run(FAST_S, updates=70)
 
 
-def test_downgrade_stays_possible_below_level_18(scheduler, run):
-    assert not run(SLOW_S, level=16)
+def test_identity_file_records_the_use_of_checkpoints(scheduler, run):
+    assert not run(FAST_S)
     assert not excludes_older_releases(scheduler)
     assert run(SLOW_S)
     scheduler.directory.raise_boot()
