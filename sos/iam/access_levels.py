@@ -4,20 +4,16 @@ No level can delete a version or a snapshot, or change a setting other than a we
 """
 
 import json
-from typing import TYPE_CHECKING, Annotated, Final, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.bucket_names import is_bucket_name
 from sos.iam.errors import InvalidInput
 from sos.s3.access.policy.model import ARN_PREFIX
 from sos.s3.access.policy.patterns import escape_pattern
 from sos.shared.grant_pairs import check_pairs
 from sos.shared.iam_shapes import Text
-
-if TYPE_CHECKING:
-    from sos.catalog.store.reading.row_reader import RowReader
 
 Access = Literal["read", "write", "deploy"]
 Names = Annotated[tuple[Annotated[Text, Meta(min_length=1)], ...], Meta(max_length=100)]
@@ -38,21 +34,13 @@ _READ_PRESENT: Final = ("GetObject", "GetObjectAttributes", "GetObjectTagging")
 _DEPLOY: Final = ("s3:GetBucketWebsite", "sos:CreateSnapshot", "sos:DeployWebsite")
 
 
-def grants_history_in_prefix(rows: RowReader) -> bool:
-    """Whether a new grant to write under a prefix includes the history of that prefix.
-
-    Below level 21, a node of 0.8.0 may have to edit the grant, and could not recognize it.
-    """
-    return rows.level() >= LEVEL_TRUSTED_TIME
-
-
-def requested_policy(rows: RowReader, access: Access, buckets: Names, prefixes: Names) -> str:
+def requested_policy(access: Access, buckets: Names, prefixes: Names) -> str:
     """Return the policy document for a new grant. Raises: InvalidInput."""
     try:
         check_pairs(buckets, prefixes)
     except ValueError as error:
         raise InvalidInput(message=f"Nothing was changed, because {error}.") from error
-    return access_policy(access, buckets, prefixes, has_history=grants_history_in_prefix(rows))
+    return access_policy(access, buckets, prefixes, has_history=True)
 
 
 def access_policy(access: Access, buckets: Names, prefixes: Names, *, has_history: bool) -> str:

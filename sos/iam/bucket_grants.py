@@ -5,9 +5,8 @@ The policy is the only record of the grants. It consists of blocks, each with th
 as generated only if writing its blocks again gives the same statements.
 
 A grant to write under a prefix is *without history* if no statement of its block lets it restore
-under that prefix, as below feature level 21. It stays so until that same grant is given again. It
-shares its block with the grants that have history, because a mirror compares a listing's condition
-as a whole.
+under that prefix. Only stored grants are like that, until they are given again. Such a grant shares
+its block with those that have history, because a mirror compares a listing's condition as a whole.
 """
 
 import json

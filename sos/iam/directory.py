@@ -12,7 +12,7 @@ from typing import Final, NamedTuple, Protocol
 from msgspec import Struct, to_builtins
 
 from sos.base.crypto.key_wrapping import KeyWrapper
-from sos.base.errors import FeatureNotEnabled, Unavailable
+from sos.base.errors import Unavailable
 from sos.base.limits import COMMAND_BYTES_MAX
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
@@ -147,13 +147,7 @@ class Directory:
         """Return False if another change came first."""
         if len(encode_command(command)) > COMMAND_BYTES_MAX:
             raise LimitExceeded(message="The change is too large. Make it in several steps.")
-        try:
-            result = await self._catalog.propose(command)
-        except FeatureNotEnabled as error:
-            raise FeatureNotEnabled(
-                "this change needs every member to run this release, and nothing was changed: "
-                "upgrade or start the members that `sos status` shows as older or not reachable"
-            ) from error
+        result = await self._catalog.propose(command)
         assert result in _OUTDATED or not isinstance(result, Rejection), result
         return result not in _OUTDATED
 

@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.schema.security.identities import FormerGrant, ProviderRecord
 from sos.iam.scope import Scope
 from sos.s3.access.principals.stored_principals import managed_policies
@@ -23,7 +22,7 @@ _KEPT_MS: Final = 2 * 86_400_000  # A sign-in lasts 12 hours. The rest allows fo
 def record_former_grants(scope: Scope, new: ProviderRecord) -> None:
     """Stage what running sign-ins keep if ``new`` replaces the issuer's record."""
     old = scope.draft.provider(new.unique_id)
-    if old is None or scope.view.level() < LEVEL_TRUSTED_TIME:
+    if old is None:
         return
     added = list(_former_grants(scope, old, new))
     if not added or not (seals := scope.draft.seals()):  # Without a seal, nobody has signed in.

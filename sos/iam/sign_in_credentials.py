@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from sos.catalog.schema.security.condition_keys import policy_level
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.iam.access_levels import Access, Names
 from sos.iam.actions.keys import expiry_ms, narrowing_policy, require_deployer
@@ -67,14 +66,9 @@ def issue_credentials(
     assert session is not None
     if any(of_stored_keys.values()):
         raise InvalidInput(message="You cannot choose the id or secret of temporary credentials.")
-    if policy := narrowing_policy(scope, policy_document, access, buckets, prefixes):
+    if policy := narrowing_policy(policy_document, access, buckets, prefixes):
         with policy_errors():
             parse_policy(scope.checked_policy(policy), PolicyKind.SESSION)
-        if (level := policy_level(policy)) > scope.view.level():  # Older nodes would misread it.
-            raise InvalidInput(
-                message=f"These limits need feature level {level}. An administrator can run "
-                "`sos cluster raise-level`."
-            )
     if access == "deploy":
         remedy = "map your group to a policy with that action"
         require_deployer(scope.actor.caller.principal, buckets, remedy)

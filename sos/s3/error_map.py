@@ -87,8 +87,8 @@ def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
     if isinstance(error, NoMasterKey):
         return FeatureNotImplemented(
             SSE_HEADER,
-            message=f"Encryption ({SSE_HEADER}) needs a master key. Start every node with this"
-            f" release and with {MASTER_KEY_SETTING}.",
+            message=f"Encryption ({SSE_HEADER}) needs a master key. Start every node with"
+            f" {MASTER_KEY_SETTING}.",
         )
     if isinstance(error, FeatureNotEnabled):
         return FeatureNotImplemented(

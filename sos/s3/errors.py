@@ -503,9 +503,6 @@ class NoSuchUpload(
 class TaskCancelled(S3Error, status=409, message="The task was cancelled."): ...
 
 
-class SnapshotDataLost(S3Error, status=409, message="Data of the snapshot is lost."): ...
-
-
 class TaskNotCancellable(S3Error, status=409, message="The task has already ended."): ...
 
 

@@ -1,6 +1,6 @@
 """The results that a node encodes and the command line decodes, without loading the actions. Pure.
 
-A field that an older node omits needs a default.
+A field that a node of the previous release omits needs a default.
 """
 
 from datetime import datetime
@@ -117,7 +117,7 @@ class Grant(Shape, frozen=True):
 
 
 class MappingEffect(Shape, frozen=True):
-    effect: str | None = None  # An older node does not say.
+    effect: str
 
 
 class Provider(Shape, frozen=True):

@@ -303,7 +303,7 @@ def _map(
     who = group or "everyone"
     parts = [
         f"mapped {who} to {', '.join(policies)}" if policies else f"removed the mapping of {who}",
-        effect or "a group also gets the policies for everyone, and the policy of its own name",
+        effect,
         _running_sessions(url),
     ]
     client.report({"message": "; ".join(parts)}, *parts)

@@ -4,7 +4,7 @@ Each reads and writes the policy in one change, so concurrent changes cannot und
 """
 
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
-from sos.iam.access_levels import Access, Names, grants_history_in_prefix, requested_policy
+from sos.iam.access_levels import Access, Names, requested_policy
 from sos.iam.actions.attachments import delete_inline_policy, put_inline_policy
 from sos.iam.bucket_grants import (
     POLICY_NAME,
@@ -34,7 +34,7 @@ def put_access(
     prefixes: Names = (),
 ) -> AccessChange:
     """Give a {} one level of access to buckets, in place of its inline policy `bucket-access`."""
-    document = requested_policy(scope.view, access, buckets, prefixes)
+    document = requested_policy(access, buckets, prefixes)
     record = scope.identity(kind, name)
     put_inline_policy(scope, kind, name=name, policy_name=POLICY_NAME, policy_document=document)
     before = stored_grants(record)
@@ -59,20 +59,15 @@ def add_access(
 ) -> AccessChange:
     """Add grants to the inline policy `bucket-access` of a {}. This never lowers a level."""
     _require_buckets(buckets)
-    scope.checked_policy(requested_policy(scope.view, access, buckets, prefixes))
+    scope.checked_policy(requested_policy(access, buckets, prefixes))
     record = scope.identity(kind, name)
     before = _editable_grants(record)
     given = grants_for(access, buckets, prefixes)
     after = highest_levels(before | given)
     without_history = grants_without_history(record)
-    added = after - before
-    if grants_history_in_prefix(scope.view):
-        added |= given & without_history
-        without_history -= given
-    else:
-        without_history |= added
+    added = (after - before) | (given & without_history)
     if added or after != before:
-        _store(scope, record, after, without_history)
+        _store(scope, record, after, without_history - given)
     return AccessChange(grants=sorted(after), added=sorted(added), removed=[])
 
 

@@ -106,7 +106,7 @@ def issue_key(
     prefixes: Names = (),
 ) -> Single[AccessKey]:
     """Create a key, which a policy can narrow. Without a user, the key acts for the account."""
-    policy_document = narrowing_policy(scope, policy_document, access, buckets, prefixes)
+    policy_document = narrowing_policy(policy_document, access, buckets, prefixes)
     owner = _owner(scope, name)
     if access == "deploy" and owner:
         user = scope.identity(USER, name)
@@ -162,12 +162,10 @@ def edit_key(
     return single("AccessKey", shown_key(scope, key))
 
 
-def narrowing_policy(
-    scope: Scope, document: str, access: Access | None, buckets: Names, prefixes: Names
-) -> str:
+def narrowing_policy(document: str, access: Access | None, buckets: Names, prefixes: Names) -> str:
     """Return the policy that the arguments of IssueAccessKey describe, or ""."""
     if access and not document:
-        return requested_policy(scope.view, access, buckets, prefixes)
+        return requested_policy(access, buckets, prefixes)
     if access or buckets or prefixes:
         raise InvalidInput(message="Give either a policy, or Access with its buckets and prefixes.")
     return document

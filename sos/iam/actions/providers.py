@@ -5,7 +5,6 @@ from typing import Annotated, Final
 from msgspec import Meta
 from msgspec.structs import replace
 
-from sos.base.features import LEVEL_TEAMS
 from sos.base.limits import KIB
 from sos.base.text.validation import text_form
 from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings
@@ -64,7 +63,7 @@ def new_provider(scope: Scope, url: str, *, matches_policy_names: bool = True) -
         url=url,
         created_ms=scope.now_ms,
         matches_policy_names=matches_policy_names,
-        has_level_20_defaults=scope.view.level() >= LEVEL_TEAMS or not matches_policy_names,
+        has_level_20_defaults=True,
     )
 
 

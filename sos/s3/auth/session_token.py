@@ -24,8 +24,7 @@ TOKEN_CHARS_MAX: Final = 4096
 KEY_ENTROPY_BYTES: Final = 10
 _KEY_PREFIX: Final = "ASIA"  # as at AWS
 _FORMAT: Final = b"\x01"
-# Older nodes would ignore restricting keys, so such a token has a format that they refuse.
-_RESTRICTED_FORMAT: Final = b"\x02"
+_RESTRICTED_FORMAT: Final = b"\x02"  # The claims have restricting keys.
 _SECRET_BYTES: Final = 30
 _BASE64: Final = re.compile(r"[A-Za-z0-9_-]+")
 

@@ -9,7 +9,7 @@ from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, LostObject
 from sos.catalog.schema.snapshots.history import BucketSnapshot, ReleaseState
 from sos.s3.error_map import Subject, s3_error_for
-from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error, SnapshotDataLost
+from sos.s3.errors import AccessDenied, InvalidArgument, InvalidRequest, S3Error
 from sos.s3.protocol.xml import render_owner
 from sos.shared.dates import format_iso
 from sos.shared.differences import ProtectionDifference
@@ -114,16 +114,6 @@ def task_error(task: BucketTask) -> S3Error | None:
             message=f"An object uses SSE-C, which the bucket now blocks. {_KEEP_ENCRYPTION}"
         )
     return s3_error_for(task.refusal, Subject(bucket=task.target, key=task.refused_key))
-
-
-def lost_data_error(key: str) -> S3Error:
-    """Return the refusal of a rollback that would replace the readable object ``key``."""
-    return SnapshotDataLost(
-        message=f"Nothing was changed: the snapshot's data of {key!r} is lost, and the rollback "
-        "would replace a readable object with it. `sos snapshot diff` marks all such keys. Get the "
-        "data back with `sos restore --missing`, or upgrade every node and run `sos cluster "
-        "raise-level`, after which a rollback keeps these objects."
-    )
 
 
 def task_json(

@@ -12,11 +12,9 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Struct
 
 from sos.base.errors import NotAllowed
-from sos.base.features import LEVEL_ACCESS_CONTROL
 from sos.base.reporting.telemetry import log
 from sos.catalog.rules.buckets.lifecycle import pause_scope
 from sos.catalog.rules.feed.webhooks import webhook_names
-from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.lifecycle import pack_rules, unpack_rules
 from sos.catalog.schema.buckets.object_lock import pack_retention, unpack_retention
 from sos.catalog.schema.buckets.website import pack_website
@@ -134,11 +132,6 @@ _MINIO_CORS_HINT: Final = (
     " Nodes started with --s3-compat minio allow every origin on buckets without CORS rules."
 )
 _NO_NOTIFICATIONS: Final = pack_notifications(())
-# A command for one of these settings raises the feature level, so a DELETE proposes none if the
-# setting is already absent.
-_NEWER_SETTINGS: Final = [
-    setting for setting in SETTINGS if SETTINGS[setting].level > LEVEL_ACCESS_CONTROL
-]
 
 
 class _DocumentType(Struct, frozen=True, kw_only=True):
@@ -480,10 +473,6 @@ class SettingHandlers:
         return Response(status=204)
 
     async def _remove(self, exchange: Exchange, bucket: str, setting: BucketSetting) -> None:
-        if setting in _NEWER_SETTINGS:
-            record = await self._checker.find_bucket(exchange, bucket)
-            if not record.has(setting):
-                return
         if setting is BucketSetting.WEBSITE:
             await delete_website(exchange, bucket)
         else:

@@ -28,7 +28,7 @@ from sos.s3.protocol.body import read_document
 from sos.s3.protocol.retries import parse_invocation
 from sos.s3.routing import operations as ops
 from sos.s3.settings import S3Settings
-from sos.service.buckets.lost_objects import find_unprotected_key, lost_in_diff
+from sos.service.buckets.lost_objects import lost_in_diff
 from sos.service.buckets.snapshots import BucketCall, SnapshotService
 
 _HEADERS: Final = (("Content-Type", "application/json"), ("Cache-Control", "no-store"))
@@ -103,14 +103,12 @@ class SnapshotHandlers:
 
     @handles(ops.RollbackBucket)
     async def rollback(self, exchange: Exchange, operation: ops.RollbackBucket) -> Response:
-        """Start a rollback, unless it would replace a readable object with a lost one.
+        """Start a rollback.
 
         The task may pause the bucket's lifecycle rules if the caller has the right to pause them.
         """
         call = await self._call(exchange, operation)
         name = operation.snapshot
-        if key := await find_unprotected_key(self._service, call, name, operation.prefix):
-            raise documents.lost_data_error(key)
         access = exchange.authorization
         authorizer = RollbackAuthorizer(
             access, operation, self._settings.kms_key, self._clock, self._searches

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final
 
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.objects.undo import change_id
 from sos.catalog.schema.model import BucketRecord, Stored, account_number
 from sos.catalog.schema.results import Rejection, Transacted
@@ -106,11 +105,10 @@ def invocation_if(exchange: Exchange, *, is_conditional: bool) -> Invocation | N
 
 
 def change_headers(exchange: Exchange, result: Stored | Transacted) -> list[tuple[str, str]]:
-    """Return the id of a write's change, if the client asks for it and every member can undo."""
-    session = exchange.session
-    if CHANGE_HEADER not in exchange.head.headers or not session.supports(LEVEL_TRUSTED_TIME):
+    """Return the id of a write's change, if the client asks for it."""
+    if CHANGE_HEADER not in exchange.head.headers:
         return []
-    epoch = session.peek(lambda view: view.member_list().epoch)
+    epoch = exchange.session.peek(lambda view: view.member_list().epoch)
     return [(CHANGE_HEADER, str(change_id(result, epoch)))]
 
 

@@ -1,18 +1,15 @@
-"""Finds the lost objects that a rollback would meet, for its preview and for older clusters."""
+"""Finds the lost objects that a rollback would meet, for its preview."""
 
 import asyncio
 from functools import partial
 from itertools import islice
 from typing import Final
 
-from sos.base.features import LEVEL_TRUSTED_TIME
-from sos.base.limits import LIST_KEYS_MAX
 from sos.catalog.rules.history.lost_objects import Losses
 from sos.catalog.rules.history.reads import Difference, DiffPage
-from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import LostObject
 from sos.catalog.store.reading.views import View
-from sos.service.buckets.snapshots import BucketCall, SnapshotService
+from sos.service.buckets.snapshots import BucketCall
 
 _HOLDER_SETS_MAX: Final = 1000  # With more, it is quicker to look at the objects.
 
@@ -28,31 +25,6 @@ async def lost_in_diff(call: BucketCall, page: DiffPage) -> dict[str, LostObject
     return found
 
 
-async def find_unprotected_key(
-    service: SnapshotService, call: BucketCall, snapshot: str, prefix: str
-) -> str | None:
-    """Return a key whose readable object a rollback would replace with a lost one.
-
-    From feature level 21 on there is none, because apply keeps such objects. Below it, apply must
-    decide as older members do, so the rollback must not start.
-    """
-    is_exposed = await call.session.read(
-        lambda view: view.level() < LEVEL_TRUSTED_TIME and _may_have_losses(view)
-    )
-    cursor = b"" if is_exposed else None
-    while cursor is not None:
-        page = await service.diff(
-            call, snapshot, None, prefix=prefix, cursor=cursor, limit=LIST_KEYS_MAX
-        )
-        if isinstance(page, Rejection):
-            return None  # Apply rejects the rollback too, or repeats its earlier result.
-        for lost in (await lost_in_diff(call, page)).values():
-            if lost.is_kept:  # The key's current object is readable.
-                return lost.key
-        cursor = page.cursor
-    return None
-
-
 def _lost_object(difference: Difference, view: View) -> LostObject | None:
     key, first, second = difference
     return Losses(view).of_rollback(key, current=second, restored=first)
@@ -61,7 +33,7 @@ def _lost_object(difference: Difference, view: View) -> LostObject | None:
 def _may_have_losses(view: View) -> bool:
     """Return False if the index of holders shows, without a scan, that no blob is lost."""
     holder_sets = list(islice(view.holder_sets(), _HOLDER_SETS_MAX))
-    if not view.has_holder_index() or len(holder_sets) == _HOLDER_SETS_MAX:
+    if len(holder_sets) == _HOLDER_SETS_MAX:
         return True
     redundancy = Losses(view).redundancy
     return any(redundancy.of(row.scheme).is_lost(row.holders) for row in holder_sets)

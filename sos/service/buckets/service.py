@@ -1,12 +1,9 @@
 """Creates, deletes, configures and lists buckets, and lists their keys and versions."""
 
 from collections.abc import Callable, Iterator, Set
-from contextlib import suppress
 from functools import partial
 
-from msgspec.structs import replace
-
-from sos.base.errors import FeatureNotEnabled, QueueFull
+from sos.base.errors import QueueFull
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.commands import CreateBucket, DeleteBucket, PutBucketSetting, SetVersioning
@@ -51,13 +48,9 @@ class BucketService:
 
     async def delete(self, session: CatalogSession, access_key: AccessKeyId, bucket: str) -> Result:
         """Delete ``bucket`` if it is empty."""
-        command = DeleteBucket(access_key=access_key, bucket=bucket)
+        has_many = session.peek(lambda view: _has_only_many_uploads(view.bucket(bucket)))
+        command = DeleteBucket(access_key=access_key, bucket=bucket, abandons_uploads=has_many)
         command = await keeping_events(command, session.peek(View.level), session.read)
-        if session.peek(lambda view: _has_only_many_uploads(view.bucket(bucket))):
-            # This flag raises the feature level and so prevents a downgrade; it is used only when
-            # needed. While an older release runs, one command removes all uploads.
-            with suppress(FeatureNotEnabled):
-                return await session.propose(replace(command, abandons_uploads=True))
         return await session.propose(command)
 
     async def check(

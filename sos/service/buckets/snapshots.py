@@ -4,20 +4,14 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
-from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
-from sos.base.errors import FeatureNotEnabled, NotAllowed, OutcomeUnknown, Unavailable
-from sos.base.features import LEVEL_PROTECTION
+from sos.base.errors import NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.names.snapshot_names import alias_of
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.history.website_pin import served_snapshot
-from sos.catalog.rules.history.wrong_marks import is_state_unknown
-from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.rules.task_state import find_task, running_tasks
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, BucketRecord, BucketSetting
 from sos.catalog.schema.results import Done, Rejection, Result, TaskStarted
@@ -30,8 +24,7 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
     TaskOptions,
 )
 from sos.catalog.schema.snapshots.history import BucketSnapshot
-from sos.catalog.schema.tables import SCHEDULES, TRUSTED_TIME
-from sos.catalog.schema.trusted_time import TrustedTime
+from sos.catalog.schema.tables import SCHEDULES
 from sos.catalog.store.listing.list_past import Cursor, PastPage, list_past
 from sos.catalog.store.reading.views import View
 from sos.service.catalog_access import invocations
@@ -39,7 +32,6 @@ from sos.service.catalog_access.session import CatalogSession, SessionFactory
 from sos.service.objects.bodies import BodyStore
 from sos.service.objects.requests import Invocation
 
-_Start = bucket_tasks.StartRollback | bucket_tasks.StartFork
 _FIRST_STEPS: Final = 3  # These finish a small task within its request. The leader does the rest.
 _POLL_S: Final = 0.1
 
@@ -148,10 +140,6 @@ class SnapshotService:
             now_ms=now_ms,
             at_ms=at_ms if ago_s is None else max(0, now_ms - ago_s * 1000),
         )
-        if command.at_ms is not None:
-            refusal = await call.read(partial(_future_mark_refusal, command.at_ms, now_ms))
-            if refusal is Rejection.CLOCK_WAS_WRONG:
-                return refusal
         attempt = self._attempt(call, "create", name, at_ms, ago_s)
         result = await call.session.propose(command, attempt)
         if isinstance(result, Rejection):
@@ -202,10 +190,9 @@ class SnapshotService:
             undo_snapshot=self._new_name("undo"),
             now_ms=self._clock.wall_ms(),
             prefix=prefix,
+            options=options,
         )
-        started = await self._start(
-            call, command, options, self._attempt(call, "rollback", name, prefix)
-        )
+        started = await call.session.propose(command, self._attempt(call, "rollback", name, prefix))
         if isinstance(started, TaskStarted):
             task = await self._started_task(started.task_id)
             try:
@@ -243,38 +230,13 @@ class SnapshotService:
             now_ms=self._clock.wall_ms(),
             snapshot=name,
             settings=settings,
+            options=options,
         )
-        started = await self._start(
-            call, command, options, self._attempt(call, "fork", target, name)
-        )
+        started = await call.session.propose(command, self._attempt(call, "fork", target, name))
         return await self._take_first_steps(started, target)
-
-    async def _start(
-        self,
-        call: BucketCall,
-        command: _Start,
-        options: TaskOptions,
-        attempt: invocations.Attempt | None,
-    ) -> Result:
-        """Propose a rollback or fork.
-
-        The options need feature level 15. Below that level they are sent only if they change the
-        result, so that the task does not raise the level needlessly.
-        """
-        with_options = replace(command, options=options)
-        level = await call.session.read_unauthorized(lambda view: view.level())
-        if level >= LEVEL_PROTECTION or options.keeps_encryption:
-            return await call.session.propose(with_options, attempt)
-        is_supported = self._sessions.catalog.link.state.reported_level >= LEVEL_PROTECTION
-        if is_supported and call.session.peek(lambda view: _needs_options(view, command)):
-            with suppress(FeatureNotEnabled):
-                return await call.session.propose(with_options, attempt)
-        return await call.session.propose(command, attempt)
 
     async def cancel(self, call: BucketCall, task: BucketTask) -> BucketTask | Rejection:
         """Start to revert a rollback or fork."""
-        if not task.is_running and not task.cancelled_at:
-            return Rejection.TASK_ENDED  # A command would raise the feature level for nothing.
         result = await call.session.propose(
             bucket_tasks.CancelTask(
                 access_key=call.access_key, bucket=call.bucket, task_id=task.task_id
@@ -323,31 +285,6 @@ class SnapshotService:
     def _new_name(self, kind: str) -> str:
         now = datetime.fromtimestamp(self._clock.wall_ms() // 1000, UTC)
         return f"{kind}-{now:%Y%m%d-%H%M%S}-{self._ids.random_bytes(3).hex()}"
-
-
-def _future_mark_refusal(
-    at_ms: int, now_ms: int, view: View, bucket: BucketRecord
-) -> Rejection | None:
-    """Refuse the time ``at_ms`` if a wrong clock has made the bucket's state then unknown.
-
-    Apply makes this check itself once the cluster has a trusted time. Until then, apply must accept
-    a time mark in the future as released nodes do, so the gateway checks instead.
-    """
-    if (
-        view.get(TRUSTED_TIME, None) is not None
-        or reads.state_at(view, bucket, at_ms, now_ms) is None
-    ):
-        return None
-    is_unknown = is_state_unknown(view, TrustedTime(trusted_ms=now_ms), bucket, at_ms, now_ms)
-    return Rejection.CLOCK_WAS_WRONG if is_unknown else None
-
-
-def _needs_options(view: View, command: _Start) -> bool:
-    """Return whether the task may have to restore locks, pause rules or correct time marks."""
-    bucket = view.bucket(command.bucket)
-    if bucket is None or isinstance(command, bucket_tasks.StartFork):
-        return False
-    return bool(has_lock(bucket) or lifecycle(view, bucket) or (command.prefix and bucket.window))
 
 
 @contextmanager

@@ -9,7 +9,6 @@ A call that changes a default waits for longer than that, so every later write s
 import asyncio
 from functools import partial
 
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.buckets.encryption_default import (
     has_cluster_default,
@@ -40,14 +39,10 @@ class EncryptionDefaults:
         *,
         has_bucket_key: bool | None,
     ) -> EncryptionRequest | None:
-        """Return the encryption of a new object. The bucket decides what the request leaves open.
-
-        Raises: FeatureNotEnabled for ``aws:kms`` while a member's release lacks it.
-        """
+        """Return a new object's encryption. The bucket decides what the request leaves open."""
         chosen = requested or await self._of_bucket(session, bucket)
         if kms_label_of(chosen) is None:
             return chosen
-        self._keys.check_level("aws:kms", LEVEL_TRUSTED_TIME)
         if has_bucket_key is None:
             default = chosen if requested is None else await self._of_bucket(session, bucket)
             has_bucket_key = default is ServerKey.SSE_KMS_BUCKET_KEY

@@ -10,8 +10,6 @@ from msgspec import Struct
 
 from sos.base.crypto.cipher import derive
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKey, WrappedKey
-from sos.base.errors import FeatureNotEnabled
-from sos.base.features import LEVEL_QUOTAS
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import Clock, IdSource
@@ -75,12 +73,11 @@ class DataKeys:
         self._key_id_until = 0.0
 
     async def create(self, request: EncryptionRequest) -> DataKey:
-        """Return a new data key. Raises: NoMasterKey, FeatureNotEnabled, Unavailable."""
+        """Return a new data key. Raises: NoMasterKey, Unavailable."""
         random = self._ids.random_bytes(KEY_BYTES + SALT_BYTES)
         secret = random[:KEY_BYTES]
         salt = random[KEY_BYTES:]
         if isinstance(request, CustomerKey):
-            self.check_level("encryption", LEVEL_QUOTAS)
             wrapped = request.wrap(secret, salt)
             return DataKey(secret, Encryption(EncryptionMode.SSE_C, "", wrapped, salt), request)
         sealed = self._master_keys.wrap(await self.master_key_id(), secret)
@@ -137,15 +134,6 @@ class DataKeys:
             return encryption
         sealed = recipient.wrap(self._unwrap(encryption))
         return encryption._replace(key_id=sealed.key_id, wrapped_key=sealed.ciphertext)
-
-    def check_level(self, feature: str, level: int) -> None:
-        """Raise FeatureNotEnabled while a member's release lacks ``feature``.
-
-        The leader would refuse the command too, but only after the body has been uploaded.
-        """
-        reported = self._catalog.link.state.reported_level
-        if reported < level and self._catalog.peek(View.level) < level:
-            raise FeatureNotEnabled(f"{feature} needs feature level {level}")
 
     def _unwrap(self, encryption: Encryption) -> bytes:
         return self._master_keys.unwrap(WrappedKey(encryption.key_id, encryption.wrapped_key))

@@ -39,7 +39,6 @@ STATUS: dict[str, int] = {  # the status of each error code
     "NoSuchTask": 404,
     "TaskCancelled": 409,
     "TaskNotCancellable": 409,
-    "SnapshotDataLost": 409,
     "SnapshotInUse": 409,
     "MirrorSourceChanged": 409,
     "EntityTooLarge": 400,

@@ -70,12 +70,7 @@ export async function deleteAll(bucket, objects, condition = {}) {
   const refusals = [];
   const singles = objects.filter(({ key }) => NOT_IN_XML.test(key));
   for (const batch of chunks(objects.filter(({ key }) => !NOT_IN_XML.test(key)), BATCH_KEYS)) {
-    try {
-      refusals.push(...(await deleteBatch(bucket, batch, condition)));
-    } catch (error) {
-      if (error.status !== 501) throw error;
-      singles.push(...batch); // During an upgrade, only a single delete can have the condition.
-    }
+    refusals.push(...(await deleteBatch(bucket, batch, condition)));
   }
   for (const { key, versionId, etag } of singles) {
     const headers = { ...invocationHeader(), ...condition, ...(etag && { "If-Match": etag }) };

@@ -30,7 +30,7 @@ export const events = new EventTarget();
  * @typedef {object} Change One write or deletion of one key.
  * @property {string} bucket
  * @property {string} key
- * @property {string | null | undefined} change Its id, which is missing during an upgrade.
+ * @property {string | null | undefined} change Its id, if the response had one.
  * @property {{etag: string, modified?: string}} [replaced] What the key held, as it was listed.
  *
  * @typedef {{first: Change, second?: Change, isSettled?: boolean}} Item

@@ -134,7 +134,7 @@ function shortageOf(disk, member) {
   return disk.free_bytes < FREE_SHARE_MIN * disk.total_bytes ? "nearly full" : "";
 }
 
-/** For a node that reports no disks: it is down, or runs a release that stores all data. */
+/** For a node that reports no disks, such as one that is down. */
 function diskMeter({ free_bytes: free, disk_full: isFull, disk_low: isLow }, status) {
   const usedBytes = status.used_bytes;
   if (!Number.isFinite(free)) return meter({ label: "Disk use", text: "Disk: unknown", share: 0 });
