@@ -16,11 +16,9 @@ These calls serve ``sos restore --missing``.
 - ``missing.blobs`` (Last blob id, or empty): Messages of ``[missing, number checked, last id]``,
   with ``[id, size]`` for each blob that no reachable member has. An erasure-coded blob can appear
   more than once.
-- ``missing.objects`` (Blob ids): A message ``[bucket, key, version id, snapshots]`` for each
-  version that uses one. An unfinished upload has an empty id. ``snapshots`` is null unless the
-  version is part of the bucket's history.
-- ``missing.names``: The same for any number of blobs, in one scan of the keys. The request has
-  messages with their ids, in ascending order.
+- ``missing.names``: The request has messages with blob ids, in ascending order. The response has a
+  message ``[bucket, key, version id, snapshots]`` for each version that uses one. An unfinished
+  upload has an empty id. ``snapshots`` is null unless the version is part of the bucket's history.
 - ``missing.store`` (Free bytes by node, or an empty map): The outcome of each of up to 1,000 blobs.
   The request has ``[id, bytes]`` for a blob of up to 256 KiB, or else ``[id, nil]``, raw frames and
   ``[true]``.

@@ -10,7 +10,6 @@ from typing import Final
 
 from sos.admin.bulk.server import BulkCall, BulkHandler, BulkServer
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
-from sos.base.features import LEVEL_PROTECTION
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.security.stored_policies import identity_policies
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
@@ -156,7 +155,6 @@ class IngestRoutes:
         name, data, allows_namesakes, *_ = call.arguments
         source = BucketProtection.unpack(data)
         session = self._sessions.internal()
-        reported_level = self._sessions.catalog.link.state.reported_level
         carried = await session.read(
             lambda view: carry(
                 view,
@@ -164,7 +162,6 @@ class IngestRoutes:
                 bucket=bucket_name(name),
                 owner=owner,
                 allows_namesakes=allows_namesakes is True,
-                has_level=max(reported_level, view.level()) >= LEVEL_PROTECTION,
             )
         )
         await call.send_message([carried.pack()])

@@ -51,7 +51,6 @@ class MissingRoutes:
     def serve(self, server: BulkServer) -> None:
         server.add_route("missing.cluster", self._cluster)
         server.add_route("missing.blobs", self._blobs)
-        server.add_route("missing.objects", self._objects)
         server.add_route("missing.names", self._names)
         server.add_route("missing.store", self._store)
 
@@ -68,10 +67,6 @@ class MissingRoutes:
             missing = [[record.blob, record.size_bytes] for record in page.missing]
             await call.send_message([missing, page.checked_count, page.last])
 
-    async def _objects(self, call: BulkCall) -> None:
-        (ids,) = msgspec.convert(call.arguments, tuple[list[_Id]])
-        await self._send_names(call, SortedIds(b"".join(sorted(ids))))
-
     async def _names(self, call: BulkCall) -> None:
         joined = BytesIO()
         last = b""
@@ -81,9 +76,7 @@ class MissingRoutes:
                 raise ValueError("the blob ids are not in ascending order")
             joined.writelines(ids)
             last = ids[-1] if ids else last
-        await self._send_names(call, SortedIds(joined.getvalue()))
-
-    async def _send_names(self, call: BulkCall, blobs: SortedIds) -> None:
+        blobs = SortedIds(joined.getvalue())
         secret = await self._catalog.read(lambda view: view.formation().token_secret)
         async for found in affected_objects(self._catalog, blobs):
             version = "" if found.upload else version_id(secret, found.version)

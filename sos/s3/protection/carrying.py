@@ -14,9 +14,7 @@ import json
 
 from msgspec.structs import replace
 
-from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.rules.security.identity_reader import IdentityReader
-from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import CANONICAL_ID, AccountId, BucketSetting, account_named
 from sos.catalog.store.reading.row_reader import RowReader
@@ -31,7 +29,6 @@ from sos.s3.access.policy.references import (
     Reference,
     in_account,
     number_in,
-    references,
     rewritten,
 )
 from sos.s3.access.policy.text import normalize_policy, serialize_policy, statements_of
@@ -55,13 +52,10 @@ def carry(
     bucket: str,
     owner: AccountId,
     allows_namesakes: bool = False,
-    has_level: bool = True,
 ) -> BucketProtection:
     """Return ``source`` translated for ``bucket`` and ``owner`` in the cluster of ``rows``.
 
     ``allows_namesakes`` says that an administrator has confirmed the grants to namesakes.
-    ``has_level`` says that every member supports feature level 15. Below that level, a policy
-    cannot store notes, so its restrictions apply only to the users that already exist.
 
     If a restriction cannot be translated, the result has no Allow and no ACL, because either could
     grant what the lost restriction denied.
@@ -69,7 +63,7 @@ def carry(
     documents = source.documents
     mapper = _Mapper(rows, source, owner, allows_namesakes=allows_namesakes)
     if stored := documents.get(BucketSetting.POLICY):
-        documents[BucketSetting.POLICY] = mapper.policy(stored, bucket, has_level=has_level)
+        documents[BucketSetting.POLICY] = mapper.policy(stored, bucket)
     if acl := documents.get(BucketSetting.ACL):
         documents[BucketSetting.ACL] = mapper.acl(acl.decode()).encode()
     carried = replace(source.with_documents(documents), bucket=bucket, unknown=())
@@ -88,39 +82,6 @@ def without_allows(stored: bytes) -> bytes | None:
     if denies == statements_of(document):
         return stored
     return serialize_policy(document | {"Statement": denies}) if denies else None
-
-
-def unmapped(source: BucketProtection, target: BucketProtection) -> BucketProtection:
-    """Return ``source`` under the target's bucket name, without translating its references.
-
-    This is the fallback for a target of release 0.6.0, which cannot run ``carry``. Users, roles
-    and conditions are marked as inactive unless they belong to the target's root account or owner.
-    """
-    documents = {
-        setting: data
-        for setting, data in source.documents.items()
-        if SETTINGS[setting].level <= LEVEL_MIRRORS
-    }
-    policy = NamedPolicy(source)
-    if policy.rows:
-        rows = [renamed(row, source.bucket, target.bucket) for row in policy.rows]
-        documents[BucketSetting.POLICY] = with_statements(documents[BucketSetting.POLICY], rows)
-    local = {"", number_in(target.root_id), number_in(target.owner_id)}
-    # Release 0.6.0 validates the accounts in a Principal, but not its users, roles or conditions.
-    unchecked = [
-        reference for reference in references(policy.rows) if reference.key or "/" in reference.text
-    ]
-    foreign = [
-        (reference.text, reference.is_grant)
-        for reference in unchecked
-        if policy.number(reference) not in local
-    ]
-    return replace(
-        source.with_documents(documents),
-        bucket=target.bucket,
-        accounts=target.accounts,
-        inactive=tuple(foreign),
-    )
 
 
 def closed_policy(bucket: str) -> bytes:
@@ -171,7 +132,7 @@ class _Mapper:
         self._bindings: dict[str, str] = {}
         self._notes = Notes()
 
-    def policy(self, stored: bytes, bucket: str, *, has_level: bool) -> bytes:
+    def policy(self, stored: bytes, bucket: str) -> bytes:
         """Return the translated policy in its stored form."""
         old = self._old
         if old.error:
@@ -188,8 +149,7 @@ class _Mapper:
         if len(rows) > len(old.rows):  # The policy may have had a single statement, not a list.
             text = serialize_policy(json.loads(text) | {"Statement": rows})
         text = with_statements(text, rows)
-        notes = self._notes.as_bindings() if has_level else {}
-        return stored_or_closed(text, notes | self._bindings, bucket)
+        return stored_or_closed(text, self._notes.as_bindings() | self._bindings, bucket)
 
     def acl(self, acl: str) -> str:
         return CANONICAL_ID.sub(

@@ -10,12 +10,11 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final
 
-from sos.base.errors import SosError
+from sos.base.errors import SosError, StartRefused
 from sos.base.limits import BLOCK_BYTES
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
-from sos.s3.protection.carrying import unmapped
 from sos.service.ingest.messages import (
     CHANGES_MAX,
     WHOLE_BYTES_MAX,
@@ -54,22 +53,27 @@ class IngestClient:
     # --- buckets ----------------------------------------------------------------------------------
     async def find_bucket(self, name: str) -> BucketLookup:
         """Return the bucket, if it exists, and the cluster's root account."""
-        (found,) = await self._bulk.request("ingest.find_bucket", [name])
-        return decode(BucketLookup, found)
+        return decode(BucketLookup, await self._request("find_bucket", [name]))
 
     async def record_conversion(self, bucket: str) -> None:
         """Record that the bucket came from a volume of MinIO. Raises: SosError."""
-        if await self._if_offered("record_conversion", [bucket]) is None:
-            raise SosError("the store's release cannot record a conversion: upgrade it first")
+        await self._request("record_conversion", [bucket])
 
     async def is_converted(self, bucket: str) -> bool:
         """Whether a bucket of this name came from a volume of MinIO."""
-        return await self._if_offered("is_converted", [bucket]) == bytes([True])
+        return await self._request("is_converted", [bucket]) == bytes([True])
 
-    async def kms_key(self) -> KmsKey | None:
-        """Return the names of the cluster's KMS key, or None if the node's release has none."""
-        named = await self._if_offered("kms_key", [])
-        return None if named is None else decode(KmsKey, named)
+    async def kms_key(self) -> KmsKey:
+        """Return the cluster's KMS key. An import or a restore calls this before anything else.
+
+        Raises: StartRefused for a node older than 0.9.0, which lacks the route.
+        """
+        if (named := await self._if_offered("kms_key", [])) is None:
+            raise StartRefused(
+                f"the node at {self._bulk.address} runs a release older than 0.9.0, so nothing "
+                "was changed: upgrade the cluster first"
+            )
+        return decode(KmsKey, named)
 
     async def create_bucket(self, bucket: NewBucket) -> Outcome:
         """Create a bucket, or give an existing one the versioning and object lock that it lacks.
@@ -77,8 +81,7 @@ class IngestClient:
         The status is UNCHANGED if the bucket existed. It is CLIENT_WROTE if the bucket belongs to
         another account.
         """
-        (outcome,) = await self._bulk.request("ingest.create_bucket", [encode(bucket)])
-        return decode(Outcome, outcome)
+        return decode(Outcome, await self._request("create_bucket", [encode(bucket)]))
 
     async def put_setting(
         self, bucket: str, setting: Setting, *, replaces: bool = False, is_carried: bool = False
@@ -89,11 +92,8 @@ class IngestClient:
         Set the public access block and the ownership controls before a policy or an ACL. A policy
         that ``is_carried`` comes from ``carry``, and its principals need not exist.
         """
-        arguments: list[object] = [bucket, encode(setting), replaces]
-        outcome = await self._if_offered("put_carried_setting", arguments) if is_carried else None
-        if outcome is None:
-            (outcome,) = await self._bulk.request("ingest.put_setting", arguments)
-        return decode(Outcome, outcome)
+        route = "put_carried_setting" if is_carried else "put_setting"
+        return decode(Outcome, await self._request(route, [bucket, encode(setting), replaces]))
 
     async def delete_setting(self, bucket: str, setting: BucketSetting) -> Outcome:
         """Remove a configuration document. Raises: SosError if the node's release cannot."""
@@ -104,25 +104,15 @@ class IngestClient:
         return await self._if_offered("has_tag_conditions", []) != bytes([False])
 
     async def protection(self, bucket: str) -> BucketProtection:
-        """Describe an existing bucket. A node of release 0.6.0 shows only its settings."""
-        if described := await self._if_offered("protection", [bucket]):
-            return BucketProtection.unpack(described)
-        found = await self.find_bucket(bucket)
-        if (info := found.bucket) is None:
-            raise BulkRefused(f"the bucket {bucket} does not exist", 404)
-        documents = {stored.setting: stored.document for stored in info.settings}
-        protection = BucketProtection.of_settings(
-            bucket, info.versioning, documents, info.owner or found.root_id, found.root_id
-        )
-        return unmapped(protection, protection)
+        """Describe an existing bucket."""
+        return BucketProtection.unpack(await self._request("protection", [bucket]))
 
     async def carry(
         self, source: BucketProtection, bucket: str, *, allows_namesakes: bool = False
     ) -> BucketProtection:
         """Translate ``source`` for an existing bucket. This stores nothing."""
-        if carried := await self._if_offered("carry", [bucket, source.pack(), allows_namesakes]):
-            return BucketProtection.unpack(carried)
-        return unmapped(source, await self.protection(bucket))
+        carried = await self._request("carry", [bucket, source.pack(), allows_namesakes])
+        return BucketProtection.unpack(carried)
 
     async def carry_for_new(
         self, source: BucketProtection, bucket: str, owner: str, *, allows_namesakes: bool
@@ -137,15 +127,18 @@ class IngestClient:
             raise SosError("the node is too old for --replace: upgrade it first")
         return decode(Outcome, outcome)
 
+    async def _request(self, route: str, arguments: list[object]) -> bytes:
+        (response,) = await self._bulk.request(f"ingest.{route}", arguments)
+        return bytes(response)
+
     async def _if_offered(self, route: str, arguments: list[object]) -> bytes | None:
         """Return the response, or None if the node lacks the route or the bucket."""
         try:
-            (response,) = await self._bulk.request(f"ingest.{route}", arguments)
+            return await self._request(route, arguments)
         except BulkRefused as error:
             if error.status != 404:
                 raise
             return None
-        return bytes(response)
 
     # --- versions ---------------------------------------------------------------------------------
     async def lists_acls(self, bucket: str) -> bool:
@@ -176,10 +169,7 @@ class IngestClient:
 
     async def version_ids(self, versions: Sequence[int]) -> list[str]:
         """Return the ids that clients see for up to ``CHANGES_MAX`` listed versions."""
-        ids = await self._if_offered("version_ids", [list(versions)])
-        if ids is None:
-            raise SosError("the node is too old for --version-map: upgrade it first")
-        return ids.decode().split()
+        return (await self._request("version_ids", [list(versions)])).decode().split()
 
     async def sha256(self, bucket: str, version: ListedVersion) -> bytes:
         """Have the node read a version, and return its SHA-256. Raises: UnreadableVersion."""

@@ -6,13 +6,12 @@ Every method retries while the cluster is unavailable, and raises as ``BulkClien
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from http import HTTPStatus
 from tempfile import TemporaryFile
 from typing import IO, NamedTuple
 
 from sos.catalog.schema.model import BlobId
 from sos.service.ingest.messages import Outcome
-from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, BulkRefused, ClientCall
+from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted, ClientCall
 from sos.tools.transfer.export_client import BodyRef
 from sos.tools.transfer.ingest_client import receive_outcomes
 
@@ -62,15 +61,7 @@ class MissingClient:
         ``pages`` yields their ids in ascending order.
         """
         with TemporaryFile("w+", encoding="ascii") as names:  # A retry must not repeat names.
-            try:
-                await self._bulk.retrying(partial(self._write_names, pages, names))
-            except BulkRefused as error:
-                if error.status != HTTPStatus.NOT_FOUND:
-                    raise
-                for page in pages():
-                    for name in await self._objects_of_page(page):
-                        yield name
-                return
+            await self._bulk.retrying(partial(self._write_names, pages, names))
             names.seek(0)
             for line in names:
                 yield ObjectName(*json.loads(line))
@@ -84,19 +75,6 @@ class MissingClient:
             await call.finish()
             while isinstance(message := await call.receive(), list):
                 names.write(f"{json.dumps(message)}\n")
-
-    async def _objects_of_page(self, blobs: Sequence[BlobId]) -> list[ObjectName]:
-        """Ask a node of an older release, which scans all keys for each page."""
-
-        async def attempt() -> list[ObjectName]:
-            names = []
-            async with self._bulk.call("missing.objects", [list(blobs)]) as call:
-                await call.finish()
-                while isinstance(message := await call.receive(), list):
-                    names.append(ObjectName(*message))
-            return names
-
-        return await self._bulk.retrying(attempt)
 
     async def store(
         self, send: Callable[[ClientCall], Awaitable[None]], room_bytes: Mapping[str, int]

@@ -23,7 +23,6 @@ from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import SosError, StartRefused
-from sos.base.features import LEVEL_TEAMS
 from sos.host.filesystem.below import parent_below
 from sos.host.storage.volumes import missing_mount, mount_point_of
 from sos.minio.volume.drives import is_ordinary_bucket
@@ -181,7 +180,7 @@ class Cleanup:
         Return whether the store also has all of MinIO's settings and identities.
 
         Without a manifest from the conversion, this first records the conversion in the running
-        store, which may raise its feature level.
+        store.
         """
         store = self._store
         has_manifest = self._load_manifest(state.MANIFEST_PREFIX + store.cluster_id)
@@ -193,10 +192,7 @@ class Cleanup:
         if store.running is not None:
             evidence.check_running_store(store.running, store.cluster_id)
             if not has_manifest:
-                say(
-                    "a cleanup records this conversion in the store, which raises the feature "
-                    f"level to at least {LEVEL_TEAMS}: take a new backup afterwards"
-                )
+                say("a cleanup records this conversion in the store: take a new backup afterwards")
                 if not self._dry_run:  # An older release converts without recording it.
                     run_until_signal(record_conversion(store.running, self._record.folders))
                 return self._compare(store.running)

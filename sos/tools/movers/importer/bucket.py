@@ -81,8 +81,7 @@ class Job(Struct, frozen=True, kw_only=True):
     options: Options
     owner: str
     version_map: VersionMap | None
-    keeps_redirects: bool  # Every member can store an object's website redirect.
-    kms_key: KmsKey | None  # The cluster's key. None if a member cannot store aws:kms labels.
+    kms_key: KmsKey  # The cluster's key.
 
 
 class BucketImport:
@@ -112,7 +111,7 @@ class BucketImport:
         )
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=before is not None)
-            if isinstance(source, S3Bucket) and job.kms_key and not options.allow_more_open:
+            if isinstance(source, S3Bucket) and not options.allow_more_open:
                 description = await withhold_kms_readers(
                     source, protection.description, inventory, job.kms_key, options, self._report
                 )
@@ -183,7 +182,6 @@ class BucketImport:
         if not self._job.options.event_rules:
             report_event_rules(settings, report)
         source = store.bucket(self._name, settings, self._report, keeps_encryption=keeps_encryption)
-        source.keeps_redirects = self._job.keeps_redirects
         source.kms = KmsMapping(self._job.kms_key, self._report)
         options = self._job.options
         adding_command = options.command_for(self._name, ["policy"], allows_more_open=True)
@@ -435,7 +433,7 @@ class BucketImport:
         if replaces_acls:  # This comes first, because the settings may give the ACLs an effect.
             await review.acls.find_more_open(may_be_public=plan.allows_acls, replaces=True)
         source.may_be_public = await store_settings(
-            job.ingest, self._name, plan, order, settings, self._report
+            job.ingest, self._name, plan, order, self._report
         )
         if replaces_acls and job.options.allow_more_open and source.may_be_public:
             await review.acls.add_withheld()

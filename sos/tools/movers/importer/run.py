@@ -13,7 +13,6 @@ from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import LIST_BUCKETS
 from sos.admin.operations.declaration import Operation, Page
 from sos.base.errors import SosError, StartRefused
-from sos.base.features import LEVEL_TEAMS
 from sos.base.names.bucket_names import NAMING_RULE, is_bucket_name
 from sos.net.address import Address
 from sos.shared.differences import Consequence
@@ -31,7 +30,6 @@ from sos.tools.movers.importer.sources.local_store import LocalStore
 from sos.tools.movers.importer.sources.source import SourceStore
 from sos.tools.transfer.bulk_client import BulkClient, BulkInterrupted
 from sos.tools.transfer.ingest_client import IngestClient
-from sos.tools.transfer.member_levels import has_member_below, usable_kms_key
 from sos.tools.transfer.meter import Meter
 from sos.tools.transfer.s3_replies import CredentialsExpired, S3Unreachable
 
@@ -73,6 +71,7 @@ async def run_import(
                 " keys of the buckets' owner, or name the buckets with --bucket"
             )
         ingest = IngestClient(bulk)
+        kms_key = await ingest.kms_key()
         version_map = None
         if options.version_map is not None:
             version_map = stack.enter_context(closing(VersionMap(options.version_map, ingest)))
@@ -85,8 +84,7 @@ async def run_import(
             options=options,
             owner=owner,
             version_map=version_map,
-            keeps_redirects=not await has_member_below(LEVEL_TEAMS, bulk, root_secret),
-            kms_key=await usable_kms_key(bulk, root_secret),
+            kms_key=kms_key,
         )
         if options.delete:
             await _refuse_converted(job, found)

@@ -8,7 +8,6 @@ history, so it resumes without any state of its own.
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
-from http import HTTPStatus
 from itertools import chain
 from pathlib import Path
 
@@ -17,7 +16,6 @@ from msgspec.structs import replace
 
 from sos.base.errors import StartRefused
 from sos.base.features import check_level
-from sos.base.text.units import format_count
 from sos.catalog.schema import keys, lives, records
 from sos.catalog.schema.all_tables import ALL_TABLES
 from sos.catalog.schema.buckets.bucket_aspects import Owner
@@ -33,7 +31,6 @@ from sos.catalog.store.reading.row_reader import RowReader
 from sos.net.address import Address
 from sos.s3.access.reports.exposure import exposure_of_settings
 from sos.s3.protection.denied_readers import denies_by_holder
-from sos.s3.protection.kms import with_plain_default
 from sos.service.ingest.restore_plan import RestorePlan
 from sos.shared.differences import ProtectionDifference
 from sos.tools.movers.backup.body_index import BodyIndex
@@ -43,10 +40,9 @@ from sos.tools.movers.backup.runs import read_row_batches, read_rows
 from sos.tools.movers.restore.access_check import AccessCheck, refuse_other_origins
 from sos.tools.movers.restore.bucket_setup import BucketSetup
 from sos.tools.movers.restore.later_protection import Command, LaterProtection
-from sos.tools.movers.restore.missing import BlobRepair, read_status
+from sos.tools.movers.restore.missing import BlobRepair
 from sos.tools.movers.restore.original import Original
 from sos.tools.movers.restore.staging import (
-    Omission,
     OnOmission,
     Staging,
     blobs_of,
@@ -57,9 +53,8 @@ from sos.tools.movers.restore.staging import (
     visible_versions,
 )
 from sos.tools.movers.restore.versions import VersionRestore
-from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
+from sos.tools.transfer.bulk_client import BulkClient
 from sos.tools.transfer.ingest_client import IngestClient
-from sos.tools.transfer.member_levels import usable_kms_key
 from sos.tools.transfer.meter import Meter
 
 
@@ -110,6 +105,7 @@ async def restore_bucket(
     source = await _find_bucket(repository, manifest, request.bucket)
     async with BulkClient(request.admin, request.root_secret) as bulk:
         ingest = IngestClient(bulk)
+        kms_key = await ingest.kms_key()
         setup = BucketSetup(
             ingest,
             source,
@@ -120,7 +116,6 @@ async def restore_bucket(
             allows_namesakes=request.allows_namesakes,
         )
         await setup.check()
-        kms_key = await usable_kms_key(bulk, request.root_secret)
         with (
             tempfile.TemporaryDirectory(prefix="sos-restore-") as directory,
             open_staging(Path(directory), manifest) as staging,
@@ -142,9 +137,7 @@ async def restore_bucket(
                     present = await setup.present_original(protection)
                     if present and request.into != request.bucket:
                         protection = await later.limit_to(present, check)
-                    if kms_key is None:
-                        protection = with_plain_default(protection)
-                    elif not request.allows_denied_readers:
+                    if not request.allows_denied_readers:
                         protection = await setup.withhold_kms_readers(
                             protection, kms_key, _versions(rows, source, request)
                         )
@@ -169,7 +162,6 @@ async def restore_bucket(
                         source=source,
                         protection=protection,
                         later=later,
-                        keeps_kms_labels=kms_key is not None,
                         into=request.into,
                         skips_damaged=request.skips_damaged,
                         meter=meter,
@@ -266,18 +258,7 @@ async def _repair_present(
             for record in _versions(rows, source, request):
                 yield from blobs_of(rows, record)
 
-    try:
-        result = await repair.run(selection)
-    except BulkRefused as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        if count := (await read_status(bulk)).unreachable_blobs:
-            reason = (
-                f"the cluster lacks {format_count(count, 'blob')}, and the node's release cannot "
-                "restore blobs or name their objects: ask an upgraded node"
-            )
-            on_omission(Omission(bucket=request.into, reason=reason))
-        return 0
+    result = await repair.run(selection)
     async for lost in repair.unreadable_objects():
         is_selected = lost.bucket == request.into and lost.key.startswith(request.prefix)
         is_version = lost.version_id and lost.snapshots is None

@@ -193,10 +193,7 @@ class BucketSetup:
             self.notes.append(f"{self._name} has the quota that {original.bucket} had.")
 
     async def _enable_feed(self, original: BucketProtection) -> None:
-        changes = (await self._describe()).get("changes")
-        if changes is None:
-            self.notes.append(f"{self._name} has no change feed: this cluster's release has none.")
-        elif not changes["is_enabled"]:
+        if not (await self._describe())["changes"]["is_enabled"]:
             feed = FeedSetting.unpack(original.documents[BucketSetting.CHANGES])
             body = NewFeed(self._name, feed.keep_s)
             await self._request(ENABLE_FEED, body)

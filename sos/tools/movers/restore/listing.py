@@ -7,7 +7,7 @@ from sos.tools.transfer.ingest_client import IngestClient
 
 
 class ListingCursor:
-    """The listing begins with the first question. A node of an older release omits the ACLs."""
+    """The listing begins with the first question. A node of release 0.9.0 omits the ACLs."""
 
     def __init__(self, ingest: IngestClient, bucket: str, prefix: str) -> None:
         self._ingest = ingest

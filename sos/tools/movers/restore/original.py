@@ -80,13 +80,13 @@ class Original:
             )
 
     def differences(
-        self, copy: BucketProtection, versions: _Versions, kms_key: KmsKey | None
+        self, copy: BucketProtection, versions: _Versions, kms_key: KmsKey
     ) -> list[ProtectionDifference]:
         """Compare the restored bucket, which has received ``versions``, with this one.
 
-        ``kms_key`` is the key of the copy's cluster, or None if that cannot store ``aws:kms``.
+        ``kms_key`` is the key of the copy's cluster.
         """
-        found = chain(self._of_objects(copy, versions), _of_kms(copy, versions, kms_key))
+        found = chain(self._of_objects(copy, versions), policy_differences(copy, kms_key))
         return self._of_settings(copy) + in_bucket(copy.bucket, found)
 
     def _of_settings(self, copy: BucketProtection) -> list[ProtectionDifference]:
@@ -139,16 +139,6 @@ class Original:
         if policy and parse_bucket_policy(policy, bucket.name).uses_object_tags:
             text = "Objects have the snapshot's tags, so a Deny on later tags does not apply."
             yield "policy", Consequence.MORE_OPEN, text
-
-
-def _of_kms(
-    copy: BucketProtection, versions: _Versions, kms_key: KmsKey | None
-) -> Iterator[AspectDifference]:
-    if kms_key is not None:
-        yield from policy_differences(copy, kms_key)
-    elif any(record.encryption and record.encryption.kms_label for record in versions()):
-        text = "Not every node is upgraded, so SSE-KMS objects become SSE-S3 objects."
-        yield "object_encryption", Consequence.OTHER, text
 
 
 def _names_account(record: ObjectRecord) -> bool:

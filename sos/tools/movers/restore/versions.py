@@ -101,7 +101,6 @@ class VersionRestore:
         source: BucketRecord,
         protection: BucketProtection,
         later: LaterProtection,
-        keeps_kms_labels: bool,
         into: str,
         skips_damaged: bool,
         meter: Meter,
@@ -118,7 +117,6 @@ class VersionRestore:
         self._later = later
         self._refresh = Refresh(ingest, into, self._report_stale)
         self._has_lock = BucketSetting.OBJECT_LOCK in protection.documents
-        self._keeps_kms_labels = keeps_kms_labels
         self._into = into
         self._skips_damaged = skips_damaged
         self._lacking_restriction = ""
@@ -237,8 +235,6 @@ class VersionRestore:
     def _new_version(self, key: _Key, record: ObjectRecord, follows: bytes | None) -> NewVersion:
         parts = parts_of(self._rows, record)
         record = self._protected(key, record)
-        if record.encryption is not None and not self._keeps_kms_labels:
-            record = replace(record, encryption=record.encryption._replace(kms_label=None))
         return replace(
             version_of(key.name, record, parts, self._origin(record)),
             follows=follows,

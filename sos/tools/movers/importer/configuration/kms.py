@@ -14,9 +14,9 @@ _NOTED_KEYS_MAX: Final = 10  # A source can have a key for each object.
 
 
 class KmsMapping:
-    """The mapping for one bucket. ``own`` is None if a member of the cluster lacks ``aws:kms``."""
+    """The mapping for one bucket. ``own`` is the cluster's key."""
 
-    def __init__(self, own: KmsKey | None, report: BucketReport) -> None:
+    def __init__(self, own: KmsKey, report: BucketReport) -> None:
         self._own = own
         self._report = report
         self._noted_keys: set[str] = set()
@@ -26,10 +26,6 @@ class KmsMapping:
         """Return the label for an object that the source serves with these headers."""
         algorithm = headers.get(SSE_HEADER, AES256)
         if algorithm == AES256:
-            return None
-        if self._own is None:
-            message = "not every node of SOS is upgraded, so SSE-KMS objects become SSE-S3 objects"
-            self._report.problem_once(Kind.ATTRIBUTE, message)
             return None
         if algorithm != AWS_KMS:
             message = f"SOS has no {algorithm!r}, so objects that use it get {AWS_KMS}"
@@ -43,8 +39,6 @@ class KmsMapping:
 
     def report_settings(self, copy: BucketProtection) -> None:
         """Report the other stores' keys that the default and the policy of the copy name."""
-        if self._own is None:
-            return
         if default := kms_default(copy):
             self._note_key(default.kms_key_id)
         for difference in policy_differences(copy, self._own):
@@ -53,7 +47,7 @@ class KmsMapping:
     def _note_key(self, key_id: str) -> None:
         """Add a note if an object or the bucket's default names a key that SOS does not have."""
         own = self._own
-        if own is None or not key_id or own.is_named_by(key_id):
+        if not key_id or own.is_named_by(key_id):
             return
         name = key_id.removeprefix("arn:aws:kms:") if key_id.count(":") == 3 else key_id
         if name not in self._noted_keys and len(self._noted_keys) < _NOTED_KEYS_MAX:

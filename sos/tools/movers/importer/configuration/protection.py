@@ -138,18 +138,23 @@ def uses_tags(protection: BucketProtection) -> bool:
 
 
 async def ask_sos(client: S3Client, bucket: str, report: BucketReport) -> BucketProtection | None:
-    """Ask a source that is SOS for its own description of the bucket, or return None.
+    """Ask a source that is SOS for its own description of the bucket. Raises: SosError.
 
-    An older release ignores ``x-protection``, and answers with the policy or with a 404.
+    Return None if the source's keys may not read it.
     """
+    too_old = "the source runs a release of SOS older than 0.9.0: upgrade it first"
     try:
         reply = await client.request("GET", bucket, query=[("policy", ""), ("x-protection", "1")])
         return BucketProtection.unpack(reply.body)
-    except (S3Refused, PackingError) as error:
-        if isinstance(error, S3Refused) and error.status not in (403, 404):
+    except PackingError as error:
+        raise SosError(too_old) from error
+    except S3Refused as error:
+        if error.code == "NoSuchBucketPolicy":
+            raise SosError(too_old) from error
+        if error.status != 403:
             raise
     report.note(
         "the source does not show its lifecycle pause, quota, history or the policies of its users:"
-        " that needs a release after 0.6.0, and keys with s3:GetBucketPolicy"
+        " that needs keys with s3:GetBucketPolicy"
     )
     return None

@@ -6,7 +6,6 @@ from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.buckets.bucket_settings import block_of
 from sos.s3.protection.carrying import without_allows
 from sos.service.ingest.messages import Outcome, Setting
-from sos.tools.movers.importer.configuration.settings import SourceSettings
 from sos.tools.movers.importer.configuration.settings_plan import RESTRICTS_ACLS, SettingsPlan
 from sos.tools.movers.importer.report import BucketReport
 from sos.tools.transfer.ingest_client import IngestClient
@@ -19,7 +18,6 @@ async def store_settings(
     bucket: str,
     plan: SettingsPlan,
     order: SettingsOrder,
-    source: SourceSettings,
     report: BucketReport,
 ) -> bool:
     """Store the settings that precede the objects. Return whether new ACLs may be public.
@@ -35,8 +33,6 @@ async def store_settings(
         if document is None:
             return await ingest.delete_setting(bucket, setting)
         new = Setting(setting=setting, document=document, is_stored=True)
-        if setting is BucketSetting.ENCRYPTION:  # The node decides whether it can store aws:kms.
-            new = Setting(setting=setting, document=source.documents[setting])
         is_plain_addition = setting not in plan.stored
         return await writer.put(new, replaces=not is_plain_addition)
 

@@ -252,10 +252,6 @@ class SettingsPlan:
         return old if setting in (*_GUARDS, BucketSetting.LEADING_SLASH) else None
 
     def _source_document(self, setting: BucketSetting, old: bytes | None) -> bytes | None:
-        if setting not in self._carried.documents:
-            message = f"the node's release has no {SETTINGS[setting].selector} setting"
-            self._findings.append(lambda report: report.problem(Kind.SETTING, message))
-            return old
         new = self.original.documents[setting]
         return with_own_pin(new, old) if setting is BucketSetting.WEBSITE and old else new
 

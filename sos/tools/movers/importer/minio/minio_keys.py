@@ -96,7 +96,7 @@ class AccountKeys:
             return True
         try:
             return bool((await self.call(_COMPARE, *rights))["MayAllowMore"])
-        except AdminRefused as error:  # For example, the node is of an older release.
+        except AdminRefused as error:  # For example, the node runs release 0.9.0.
             if self._job.options.identities:  # The run has already found that the entry differs.
                 return True
             message = f"The key {name!r} was not compared with MinIO's: {error.cause}"

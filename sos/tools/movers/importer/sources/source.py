@@ -81,8 +81,7 @@ class SourceBucket(ABC):
         self.name = name
         self.settings = settings
         self.may_be_public = False  # Set once the settings that restrict public ACLs are stored.
-        self.keeps_redirects = True  # False if a member of the cluster cannot store them.
-        self.kms = KmsMapping(None, report)  # Replaced once the cluster's key is known.
+        self.kms = KmsMapping(DEFAULT_KMS_KEY, report)  # Replaced once the cluster's key is known.
         self._report = report
         self._keeps_encryption = keeps_encryption
         self.has_clear_objects = self.has_decrypted_objects = False  # Among those read so far.
@@ -213,9 +212,11 @@ class SourceBucket(ABC):
             return None
 
     def _stored_headers(self, version: SourceVersion, headers: dict[str, str]) -> StoredHeaders:
-        if reason := self._redirect_obstacle(headers):
+        try:
+            parse_redirect_location(headers)
+        except InvalidRedirectLocation as error:
             del headers[REDIRECT_HEADER]
-            self._lost(version, f"the website redirect location was dropped: {reason}")
+            self._lost(version, f"the website redirect location was dropped: {error.message}")
         try:
             stored = parse_stored_headers(headers, minio_compat=self.settings.is_minio)
         except InvalidStorageClass:
@@ -226,14 +227,6 @@ class SourceBucket(ABC):
         if "x-amz-missing-meta" in headers:
             self._lost(version, "the source withholds metadata that is not valid in an HTTP header")
         return stored
-
-    def _redirect_obstacle(self, headers: Mapping[str, str]) -> str | None:
-        try:
-            if parse_redirect_location(headers) and not self.keeps_redirects:
-                return "not every node of SOS is upgraded"
-        except InvalidRedirectLocation as error:
-            return error.message
-        return None
 
     def _lost(self, version: SourceVersion, message: str) -> None:
         self._report.problem(Kind.ATTRIBUTE, message, version.key, version.version_id)
