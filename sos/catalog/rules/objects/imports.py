@@ -55,10 +55,10 @@ from sos.catalog.schema.tables import CONVERSIONS, MANIFESTS, Conversion
 
 
 class _Content(NamedTuple):
-    """A record with its bytes, and the writes that register them."""
+    """The record of a version, and the writes that store its body or complete its upload."""
 
     record: ObjectRecord
-    naming: list[Write]
+    body_writes: list[Write]
 
 
 @rule_for(ImportVersion)
@@ -71,37 +71,26 @@ def decide_import_version(
         return Decision(Rejection.NO_SUCH_BUCKET)
     if (refusal := import_refusal(view, bucket, command)) is not None:
         return Decision(refusal)
-    marker = new_marker(command.modified_ms, position.index)
-    record = replace(marker, is_null=command.is_null, origin=Origin(command.origin))
-    content: _Content | PartRefused | Rejection
-    if command.whole is not None:
-        record = replace(_with_metadata(record, command), encryption=command.encryption)
-        content = master_key_refusal(view, record.encryption) or _whole(
-            view, command.bucket, record, command.whole
-        )
-    elif command.in_parts is not None:
-        content = _in_parts(view, bucket, _with_metadata(record, command), command)
-    elif bucket.versioning is Versioning.NEVER:
-        content = Rejection.BUCKET_NEVER_VERSIONED
-    else:
-        content = _Content(record, [])
+    content = _content_of(view, bucket, command, position)
     if not isinstance(content, _Content):
         return Decision(content)
-    refusal = encryption_refusal(view, bucket, content.record.encryption)
-    if refusal is not None and not content.record.is_marker:
+    record, writes = content
+    refusal = encryption_refusal(view, bucket, record.encryption)
+    if refusal is not None and not record.is_marker:
         return Decision(refusal)
     change = BucketChange(view, bucket, position, command.now_ms)
     replaced = change.current(command.key)
-    change.place(command.key, content.record, Cause.IMPORT)
+    change.place(command.key, record, Cause.IMPORT)
     if is_staging(bucket.name):
         if refusal := growth_refusal(view, bucket, change.added_bytes):
             return Decision(refusal)
-        content.naming.extend(reindex(bucket.bucket_id, command.key, replaced, content.record))
+        writes.extend(reindex(bucket.bucket_id, command.key, replaced, record))
+    # The quota has already counted the parts of an upload.
     has_upload = command.in_parts is not None
-    charged_bytes = content.record.size_bytes if has_upload else 0
+    charged_bytes = record.size_bytes if has_upload else 0
     if (refusal := change.quota_refusal(charged_bytes=charged_bytes)) is not None:
         return Decision(refusal)
-    return Decision(Done(), change.writes(content.naming, uploads=-1 if has_upload else 0))
+    return Decision(Done(), change.writes(writes, uploads=-1 if has_upload else 0))
 
 
 def import_refusal(
@@ -136,6 +125,23 @@ def _removal_refusal(record: ObjectRecord, now_ms: int) -> Rejection | None:
     return Rejection.OBJECT_LOCKED if is_locked(record.lock, now_ms, bypasses=False) else None
 
 
+def _content_of(
+    view: CatalogView, bucket: BucketRecord, command: ImportVersion, position: Position
+) -> _Content | PartRefused | Rejection:
+    """Build the version from a whole body, from an upload's parts, or else as a delete marker."""
+    marker = new_marker(command.modified_ms, position.index)
+    record = replace(marker, is_null=command.is_null, origin=Origin(command.origin))
+    if command.whole is not None:
+        record = replace(_with_metadata(record, command), encryption=command.encryption)
+        refusal = master_key_refusal(view, record.encryption)
+        return refusal or _whole(view, command.bucket, record, command.whole)
+    if command.in_parts is not None:
+        return _in_parts(view, bucket, _with_metadata(record, command), command)
+    if bucket.versioning is Versioning.NEVER:
+        return Rejection.BUCKET_NEVER_VERSIONED
+    return _Content(record, [])
+
+
 def _with_metadata(record: ObjectRecord, command: ImportVersion) -> ObjectRecord:
     return replace(
         record,
@@ -153,9 +159,9 @@ def _whole(
     view: CatalogView, bucket: str, record: ObjectRecord, whole: WholeContent
 ) -> _Content | Rejection:
     body = whole.body
-    naming = decide_body(view, body, bucket)
-    if isinstance(naming, Rejection):
-        return naming
+    body_writes = decide_body(view, body, bucket)
+    if isinstance(body_writes, Rejection):
+        return body_writes
     record = replace(
         record,
         blob=None if body is None else body.blob,
@@ -164,7 +170,7 @@ def _whole(
         md5=whole.md5,
         checksum=whole.checksum,
     )
-    return _Content(record, naming)
+    return _Content(record, body_writes)
 
 
 def _in_parts(
