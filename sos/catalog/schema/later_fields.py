@@ -16,7 +16,7 @@ keys are field names and tuple indexes, in ascending order. A later field maps t
 
     {"seals": {0: {"former_grants": [[...]]}}}
 
-A class whose level depends on opaque content, such as the condition keys in a policy, defines the
+A class whose level depends on opaque content, such as the document of a setting, defines the
 method ``content_level()``. Only encoders call it. A later release may find more in the same
 content, and must still accept the bytes in an old log. For the same reason, a decoder accepts a
 level that is higher than the value needs.

@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.catalog.schema.commands import DeleteEntry
 from sos.catalog.schema.model import ObjectLock
-from sos.catalog.schema.security.later_actions import LATER_BUCKET_ACTIONS, LATER_OBJECT_ACTIONS
 from sos.s3.routing import operations as ops
 from sos.s3.routing.registry import DECLARATIONS, declaration_of
 
@@ -57,25 +56,47 @@ _UNUSED: Final = {
         *("replicateobject", "replicatetags", "restoreobject"),
     ),
 }
-LATER_ACTIONS: Final = {
-    **dict.fromkeys(LATER_BUCKET_ACTIONS, BUCKET),
-    **dict.fromkeys(LATER_OBJECT_ACTIONS, OBJECT),
+# No policy accepts a wildcard that matches only these actions, because a node of 0.9.0 could not
+# parse that policy. Each action has the type of its resource.
+FULL_NAME_ACTIONS: Final = {
+    "s3:getbucketdefaultstorageclass": BUCKET,
+    "s3:putbucketdefaultstorageclass": BUCKET,
+    "s3:updatebucketmetadataannotationtableconfiguration": BUCKET,
+    "s3:getobjectannotation": OBJECT,
+    "s3:putobjectannotation": OBJECT,
+    "s3:deleteobjectannotation": OBJECT,
+    "s3:listobjectannotations": OBJECT,
+    "s3:getincompleteupload": OBJECT,
 }
-# The S3 actions that a bucket policy may name in every release, and the type of resource that each
-# applies to. Mirrors of different releases compare policies by these.
+# In a bucket policy, that holds for these actions.
+FULL_NAME_BUCKET_POLICY_ACTIONS: Final = FULL_NAME_ACTIONS | {
+    "s3:getbucketabac": BUCKET,
+    "s3:putbucketabac": BUCKET,
+    "s3:pausereplication": BUCKET,
+    "s3:listtagsforresource": BUCKET,
+    "s3:tagresource": BUCKET,
+    "s3:untagresource": BUCKET,
+    "s3:updatebucketmetadatainventorytableconfiguration": BUCKET,
+    "s3:updatebucketmetadatajournaltableconfiguration": BUCKET,
+    "s3:updateobjectencryption": OBJECT,
+}
+# The other S3 actions that a bucket policy may name, and the type of resource that each applies to.
+# Mirrors compare policies by these.
 ACTIONS: Final[dict[str, str]] = {
     **{f"s3:{name}": kind for kind, names in _UNUSED.items() for name in names},
     **{
         action: OBJECT if issubclass(declaration.operation, ops.ObjectOperation) else BUCKET
         for declaration in DECLARATIONS
         for action in (*declaration.actions, *declaration.version_actions)
-        if action not in (*ops.SOS_ACTIONS, DEPLOY_WEBSITE, *LATER_ACTIONS)
+        if action not in (*ops.SOS_ACTIONS, DEPLOY_WEBSITE, *FULL_NAME_BUCKET_POLICY_ACTIONS)
     },
     BYPASS: OBJECT,
 }
 WITH_SOS_ACTIONS: Final = ACTIONS | dict.fromkeys(ops.SOS_ACTIONS, BUCKET)
 # The actions on which a bucket's rules decide, including one that its policy cannot name.
-DECIDED_ACTIONS: Final = WITH_SOS_ACTIONS | LATER_ACTIONS | {DEPLOY_WEBSITE: BUCKET}
+DECIDED_ACTIONS: Final = (
+    WITH_SOS_ACTIONS | FULL_NAME_BUCKET_POLICY_ACTIONS | {DEPLOY_WEBSITE: BUCKET}
+)
 # AWS's other actions for features that SOS lacks, and then MinIO's. No request requires them.
 _FOREIGN: Final = """
     associateaccessgrantsidentitycenter createaccessgrant createaccessgrantsinstance
@@ -109,7 +130,13 @@ _FOREIGN: Final = """
 LISTEN: Final = "s3:listenbucketnotification"  # MinIO's; SOS requires LIST instead
 # Every S3 or SOS action that an identity or session policy may name.
 IDENTITY_ACTIONS: Final = frozenset(
-    {*WITH_SOS_ACTIONS, *LATER_ACTIONS, "s3:createbucket", "s3:listallmybuckets", LISTEN}
+    {
+        *WITH_SOS_ACTIONS,
+        *FULL_NAME_BUCKET_POLICY_ACTIONS,
+        "s3:createbucket",
+        "s3:listallmybuckets",
+        LISTEN,
+    }
     | {f"s3:{name}" for name in _FOREIGN.split()}
 )
 

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from sos.admin.operations.resources import Lookup
 from sos.base.names.admin_actions import Admin
-from sos.catalog.schema.security.condition_keys import KEYS, LATER_KEYS
+from sos.catalog.schema.security.condition_keys import EXTENDED_KEYS, KEYS
 from sos.cli.commands import sos
 from sos.s3.access.actions import IDENTITY_ACTIONS
 from tests.support.cluster.admin_requests import SIGNED, send
@@ -228,7 +228,7 @@ def guarded(root):
 
 def test_admin_request_has_every_condition_key_of_a_signed_request(guarded):
     present = set()
-    for name in (*KEYS, *LATER_KEYS):
+    for name in (*KEYS, *EXTENDED_KEYS):
         s3, admin, console_s3, console_admin = guarded({"Null": {name: "true"}})
         assert (admin, console_admin) == (s3, console_s3), name
         present |= {name} if admin else set()

@@ -25,7 +25,6 @@ from sos.catalog.schema.layout import Computed
 from sos.catalog.schema.model import BucketSetting
 from sos.catalog.schema.released.versions import Registry, Version
 from sos.catalog.schema.rows import seal
-from sos.catalog.schema.security import condition_keys
 from sos.shared.since import FROZEN_LEVEL, Since, StoredEnum
 from tests.support.samples.catalog import put
 
@@ -185,16 +184,9 @@ def test_raising_the_level_needs_no_declaration():
     assert decode_command(data) == RaiseLevel(level=LEVEL)
 
 
-@pytest.mark.parametrize(
-    ("setting", "document"),
-    [
-        (BucketSetting.POLICY, b'{"Condition":{"Bool":{"sos:new":"true"}}}'),
-        (BucketSetting.WEBSITE, pack([0, LEVEL, b"", {}])),
-    ],
-)
-def test_setting_has_the_level_of_its_document(monkeypatch, setting, document):
-    key = condition_keys.LaterKey(condition_keys.Kind.FLAG, LEVEL)
-    monkeypatch.setitem(condition_keys.LATER_KEYS, "sos:new", key)
+def test_setting_has_the_level_of_its_document():
+    setting = BucketSetting.WEBSITE
+    document = pack([0, LEVEL, b"", {}])
     command = PutBucketSetting(access_key="KEY", bucket="b", setting=setting, document=document)
 
     assert command_level(encode_command(command)) == LEVEL

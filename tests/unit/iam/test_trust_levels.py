@@ -1,27 +1,14 @@
-"""What older nodes would misread needs level 16, and what they have stored keeps working."""
-
-from copy import replace
+"""Stored policies keep their meaning, and a node of 0.9.0 can parse every new one."""
 
 import pytest
 
-from sos.catalog.schema.codec import command_level, encode_command
-from sos.catalog.schema.commands import PutBucketSetting
-from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.released.identities import needs_level_16
-from sos.catalog.schema.security.condition_keys import KEYS, LATER_KEYS, policy_level
-from sos.catalog.schema.security.identities import (
-    ChangeIdentities,
-    PolicyVersion,
-    SessionEnding,
-)
-from sos.iam.scope import BUILTIN_RECORDS
+from sos.catalog.schema.security.condition_keys import EXTENDED_KEYS, KEYS
 from sos.s3.access.policy.binding import bind_trust_policy, shown_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.model import PolicyKind
-from sos.s3.access.policy.parser import parse_policy, with_bindings
+from sos.s3.access.policy.parser import parse_policy
 from sos.s3.errors import MalformedPolicy
 from tests.support.cluster.identity import allow, policy, trust
-from tests.support.samples.identities import SEAL
 
 
 def web_trust(claims, **more):
@@ -31,73 +18,32 @@ def web_trust(claims, **more):
 
 
 @pytest.mark.parametrize(
-    ("text", "is_new"),
+    ("text", "is_marked"),
     [
         (web_trust({"aud": "a", "sub": "b", "repository_id": "7"}), False),
-        (web_trust({"aud": "a", "sub": "*", "repository_id": "7"}), True),
+        (web_trust({"aud": "a", "sub": "*", "repository_id": "7"}), False),
         (web_trust({"oaud": "a", "sub": "b"}), True),
-        (web_trust({"aud": "a", "sub": "b"}, Bool={"id.test:email_verified": True}), True),
+        (web_trust({"aud": "a", "sub": "b"}, Bool={"id.test:email_verified": True}), False),
     ],
 )
-def test_only_new_forms_of_trust_need_the_level(monkeypatch, text, is_new):
+def test_only_a_trust_policy_with_oaud_gets_the_note_for_that_key(monkeypatch, text, is_marked):
     monkeypatch.setattr("sos.s3.access.policy.binding.unique_id_of", lambda *_: "id")
     stored = bind_trust_policy(None, text)
-    assert (policy_level(stored) == 16) is is_new
+    assert ("sos:level16" in stored) is is_marked
     assert shown_policy(None, stored) == text
 
 
-def test_endings_and_new_variables_need_the_level():
-    ended = replace(SEAL, endings=(SessionEnding("id", "", 1),))
-    assert needs_level_16(ChangeIdentities(access_key="k", seals=(ended,)))
-    assert not needs_level_16(ChangeIdentities(access_key="k", seals=(SEAL,)))
-    assert policy_level(policy(allow("s3:*", "arn:aws:s3:::${ aws:ResourceAccount, 'a'}"))) == 16
+def test_policies_gain_no_key_that_0_9_0_cannot_parse():
+    """A new key needs a check of the feature level before a policy with it is stored."""
+    assert (len(KEYS), len(EXTENDED_KEYS)) == (55, 13)
 
 
-@pytest.mark.parametrize("key", LATER_KEYS)
-def test_commands_have_the_level_that_a_key_declares(key):
-    text = policy(allow("s3:*", Condition={"Null": {key.upper(): "true"}}))
-    text = text.replace(key.upper(), key.upper().replace(":", r"\u003a"))
-    parse_policy(text, PolicyKind.IDENTITY)
-    version = PolicyVersion(number=1, document=text, created_ms=0)
-    record = replace(BUILTIN_RECORDS["SOSAdministrator"], versions=(version,))
-    bound = with_bindings(text.encode(), {})
-    for command in (
-        ChangeIdentities(access_key="k", policies=(record,)),
-        PutBucketSetting(access_key="k", bucket="b", setting=BucketSetting.POLICY, document=bound),
-    ):
-        assert command_level(encode_command(command)) == LATER_KEYS[key].level
-
-
-@pytest.mark.parametrize(
-    ("action", "identity_level"), [("s3:GetObjectAnnotation", 21), ("s3:TagResource", 1)]
-)
-@pytest.mark.parametrize("field", ["Action", "NotAction"])
-def test_action_that_older_nodes_refuse_needs_level_21(action, identity_level, field):
-    statement = {"Effect": "Deny", field: [action], "Resource": "arn:aws:s3:::b*"}
-    assert policy_level(policy(statement)) == identity_level
-    document = policy(statement | {"Principal": "*"}).encode()
-    command = PutBucketSetting(
-        access_key="k", bucket="b", setting=BucketSetting.POLICY, document=document
-    )
-    assert command_level(encode_command(command)) == 21
-
-
-def test_wildcard_cannot_hide_a_later_action_from_older_nodes():
+def test_wildcard_that_0_9_0_cannot_parse_is_refused():
     with pytest.raises(MalformedPolicy, match="invalid action"):
         parse_policy(policy(allow("s3:*Annotation")), PolicyKind.IDENTITY)
     statement = allow("s3:Tag*", "arn:aws:s3:::b", Principal="*")
     with pytest.raises(MalformedPolicy, match="invalid action"):
         parse_policy(policy(statement), PolicyKind.BUCKET, bucket="b")
-
-
-def test_released_levels_gain_no_key():
-    levels = [key.level for key in LATER_KEYS.values() if key.level <= 21]
-    assert sorted(levels) == [11] * 8 + [16] * 5
-    assert len(KEYS) == 55
-
-
-def test_text_that_only_resembles_a_key_needs_no_level():
-    assert policy_level(policy(allow("s3:*", "arn:aws:s3:::b/aws:ResourceAccount"))) == 1
 
 
 @pytest.mark.parametrize(

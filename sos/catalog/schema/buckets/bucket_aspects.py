@@ -13,8 +13,6 @@ from msgspec.structs import force_setattr
 
 from sos.catalog.schema.later_fields import document_level
 from sos.catalog.schema.model import BucketSetting
-from sos.catalog.schema.security.condition_keys import policy_level
-from sos.catalog.schema.security.encryption_default import BucketEncryption
 from sos.shared.differences import Consequence
 
 
@@ -471,15 +469,4 @@ DORMANT_SETTINGS: Final = tuple(
 
 def documents_level(documents: Iterable[tuple[BucketSetting, bytes | None]]) -> int:
     """Return the feature level that the content of these configuration documents needs."""
-    levels = [
-        _content_level(setting, document) for setting, document in documents if document is not None
-    ]
-    return max(levels, default=0)
-
-
-def _content_level(setting: BucketSetting, document: bytes) -> int:
-    if setting is BucketSetting.POLICY:
-        return policy_level(document)
-    if setting is BucketSetting.ENCRYPTION:
-        return BucketEncryption.unpack(document).level
-    return document_level(document)
+    return max((document_level(document) for _, document in documents if document), default=0)

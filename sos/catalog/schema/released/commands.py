@@ -76,7 +76,6 @@ from sos.catalog.schema.commands import (
     plain_key_id,
 )
 from sos.catalog.schema.feed.changes import EndFeedLease, RenewFeedLease, SetFeed, TrimFeed
-from sos.catalog.schema.feed.notifications import has_minio_rules
 from sos.catalog.schema.feed.webhooks import PutWebhook, RecordDelivery, RemoveWebhook
 from sos.catalog.schema.fields import (
     ALGORITHM_NUMBERS,
@@ -93,15 +92,12 @@ from sos.catalog.schema.layout import Computed, Layout
 from sos.catalog.schema.mirroring import mirrors
 from sos.catalog.schema.mirroring.mirror_leases import EndMirrorLeases, SetMirrorLease
 from sos.catalog.schema.model import (
-    BOUND_POLICY_START,
-    CARRIED_POLICY_START,
     STANDARD_CLASS,
-    BucketSetting,
     Checksum,
     ObjectLock,
     Versioning,
 )
-from sos.catalog.schema.released.identities import KEYS, needs_level_16, needs_level_20
+from sos.catalog.schema.released.identities import KEYS
 from sos.catalog.schema.released.values import (
     etag_field,
     headers_fields,
@@ -130,7 +126,6 @@ from sos.catalog.schema.replicas.placement import (
     SetReplicas,
     SetRetiring,
 )
-from sos.catalog.schema.security.condition_keys import policy_level
 from sos.catalog.schema.security.identities import ChangeIdentities, stored_id
 from sos.catalog.schema.snapshots.bucket_tasks import (
     AdvanceTask,
@@ -189,58 +184,19 @@ def _check_versioning(fields: dict[str, Any]) -> None:
 command(11, Version(1, LEVEL_MULTIPART), fenced=True, finish=_check_versioning)(SetVersioning)
 
 
-def _needs_level_8(change: PutBucketSetting) -> bool:
-    """Whether the change concerns encryption, or is a policy with escapes."""
-    if change.setting is BucketSetting.ENCRYPTION:
-        return True
-    document = change.document or b""
-    is_policy = change.setting is BucketSetting.POLICY
-    return is_policy and b"${" in document and b"2012-10-17" in document
-
-
-def _has_bindings(change: PutBucketSetting, start: bytes = BOUND_POLICY_START) -> bool:
-    """Whether the change is a policy that names users or roles, or uses their keys or variables."""
-    document = change.document or b""
-    return change.setting is BucketSetting.POLICY and document.startswith(start)
-
-
-def _is_of_level_16(setting: BucketSetting) -> bool:
-    return setting is BucketSetting.WEBSITE
-
-
-def _is_of_level_17(setting: BucketSetting) -> bool:
-    return setting is BucketSetting.LEADING_SLASH
-
-
-# All versions have the same fields. They keep a setting from nodes that would not enforce it.
+# All versions have the same fields.
 command(
     30,
     Version(1, LEVEL_MULTIPART),
-    Version(
-        2,
-        LEVEL_ACCESS_CONTROL,
-        when=lambda c: c.setting not in (BucketSetting.TAGGING, BucketSetting.CORS),
-    ),
-    Version(3, LEVEL_QUOTAS, when=_needs_level_8),
-    Version(
-        4,
-        LEVEL_TRANSACTIONS,
-        when=lambda c: c.setting in (BucketSetting.CHANGES, BucketSetting.NOTIFICATION),
-    ),
-    Version(5, LEVEL_IDENTITIES, when=_has_bindings),
-    Version(
-        6,
-        LEVEL_IDENTITIES,
-        when=lambda c: c.setting is BucketSetting.NOTIFICATION and has_minio_rules(c.document),
-    ),
-    Version(7, LEVEL_PROTECTION, when=lambda c: _has_bindings(c, CARRIED_POLICY_START)),
-    Version(
-        8,
-        LEVEL_ENCODED_BODIES,
-        when=lambda c: _has_bindings(c) and policy_level(c.document) >= LEVEL_ENCODED_BODIES,
-    ),
-    Version(9, LEVEL_ENCODED_BODIES, when=lambda c: _is_of_level_16(c.setting)),
-    Version(10, LEVEL_LEADING_SLASH, when=lambda c: _is_of_level_17(c.setting)),
+    Version(2, LEVEL_ACCESS_CONTROL),
+    Version(3, LEVEL_QUOTAS),
+    Version(4, LEVEL_TRANSACTIONS),
+    Version(5, LEVEL_IDENTITIES),
+    Version(6, LEVEL_IDENTITIES),
+    Version(7, LEVEL_PROTECTION),
+    Version(8, LEVEL_ENCODED_BODIES),
+    Version(9, LEVEL_ENCODED_BODIES),
+    Version(10, LEVEL_LEADING_SLASH),
     fenced=True,
 )(PutBucketSetting)
 command(38, Version(1, LEVEL_QUOTAS), fenced=False)(SetBucketQuota)
@@ -522,8 +478,8 @@ command(40, Version(1, LEVEL_ACCESS_CONTROL), fenced=False)(CreateAccount)
 command(
     49,
     Version(1, LEVEL_IDENTITIES),
-    Version(2, LEVEL_ENCODED_BODIES, when=needs_level_16),
-    Version(3, LEVEL_TEAMS, when=needs_level_20),
+    Version(2, LEVEL_ENCODED_BODIES),
+    Version(3, LEVEL_TEAMS),
     fenced=False,
     computed={"keys": KEYS},
 )(ChangeIdentities)
@@ -583,16 +539,8 @@ command(122, Version(1, LEVEL_MIRRORS), Version(2, LEVEL_PROTECTION), fenced=Tru
 command(123, Version(1, LEVEL_MIRRORS), fenced=False)(EndMirrorLeases)
 _WITH_PROTECTION: Final = (Version(1, LEVEL_MIRRORS), Version(2, LEVEL_PROTECTION))
 _WITH_NEWER_SETTINGS: Final = (
-    Version(
-        3,
-        LEVEL_ENCODED_BODIES,
-        when=lambda c: bool(c.handover) and any(map(_is_of_level_16, dict(c.handover.settings))),
-    ),
-    Version(
-        4,
-        LEVEL_LEADING_SLASH,
-        when=lambda c: bool(c.handover) and any(map(_is_of_level_17, dict(c.handover.settings))),
-    ),
+    Version(3, LEVEL_ENCODED_BODIES),
+    Version(4, LEVEL_LEADING_SLASH),
     Version(5, LEVEL_TEAMS, when=lambda c: bool(c.handover and c.handover.inherited_denies)),
 )
 _WITH_REDIRECTS: Final = Version(

@@ -1,8 +1,9 @@
 """The notation in which ``released.commands`` declares the versions of each command. Pure.
 
-The encoder writes the oldest version that can hold the value, so that old nodes can apply as much
-as possible. The decoder accepts an array that ends at any version marker of the layout, whatever
-its version number, because released nodes do.
+The encoder writes the oldest version that can hold the value. A version that adds no field and has
+no condition is only decoded: it occurs in old logs, where it raises the feature level. The decoder
+accepts an array that ends at any version marker of the layout, whatever its version number, because
+released nodes do.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

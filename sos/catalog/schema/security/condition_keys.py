@@ -1,24 +1,13 @@
-"""The condition keys that each kind of policy may use, and their feature levels. Pure.
+"""The condition keys that each kind of policy may use. Pure.
 
 Sources: IAM User Guide, global condition context keys, and IAM and AWS STS condition context keys;
 AWS's "Actions, resources, and condition keys for Amazon S3".
 """
 
-import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from enum import Enum, auto
-from typing import Final, NamedTuple
-
-from sos.base.features import (
-    LEVEL_BASE,
-    LEVEL_ENCODED_BODIES,
-    LEVEL_IDENTITIES,
-    LEVEL_TEAMS,
-    LEVEL_TRUSTED_TIME,
-)
-from sos.base.names.admin_actions import ADMIN_ACTIONS, DEPLOY_WEBSITE
-from sos.catalog.schema.security.later_actions import names_later_action
+from typing import Final
 
 
 class Kind(Enum):
@@ -29,11 +18,6 @@ class Kind(Enum):
     DATE = auto()
     FLAG = auto()
     ADDRESS = auto()
-
-
-class LaterKey(NamedTuple):
-    kind: Kind
-    level: int  # the first feature level whose nodes can evaluate the key
 
 
 # These keys are always absent, because SOS has no VPCs, organizations, MFA or AWS services.
@@ -51,8 +35,8 @@ _ABSENT: Final = {
     "s3:dataaccesspointarn": Kind.TEXT,
 }
 ABSENT_KEYS: Final = frozenset(_ABSENT)
-# The keys that every release evaluates. A new key belongs in ``LATER_KEYS``. Names are in lower
-# case, because they are case-insensitive. ``sos.s3.access.policy.context`` computes the values.
+# The keys of every policy. Names are in lower case, because they are case-insensitive.
+# ``sos.s3.access.policy.context`` computes the values.
 KEYS: Final[dict[str, Kind]] = {
     "aws:currenttime": Kind.DATE,
     "aws:epochtime": Kind.DATE,
@@ -122,18 +106,18 @@ COPY_SOURCE: Final = "s3:x-amz-copy-source"
 KMS_KEY_ID: Final = "s3:x-amz-server-side-encryption-aws-kms-key-id"
 # A copy's context has this entry if the bucket of its source drops leading slashes.
 SLASHLESS_SOURCE: Final = "slashless source"
-LATER_KEYS: Final = {
-    "iam:policyarn": LaterKey(Kind.TEXT, LEVEL_IDENTITIES),
-    "sts:externalid": LaterKey(Kind.TEXT, LEVEL_IDENTITIES),
-    "sts:rolesessionname": LaterKey(Kind.TEXT, LEVEL_IDENTITIES),
-    **{f"jwt:{claim}": LaterKey(Kind.TEXT, LEVEL_IDENTITIES) for claim in SESSION_CLAIMS},
-    "aws:resourceaccount": LaterKey(Kind.TEXT, LEVEL_ENCODED_BODIES),
-    "s3:resourceaccount": LaterKey(Kind.TEXT, LEVEL_ENCODED_BODIES),
-    "s3:locationconstraint": LaterKey(Kind.TEXT, LEVEL_ENCODED_BODIES),
-    GROUPS: LaterKey(Kind.TEXT, LEVEL_ENCODED_BODIES),
-    DURATION: LaterKey(Kind.NUMBER, LEVEL_ENCODED_BODIES),
+# A bucket policy can use these keys only if it is stored with bindings.
+EXTENDED_KEYS: Final = {
+    "iam:policyarn": Kind.TEXT,
+    "sts:externalid": Kind.TEXT,
+    "sts:rolesessionname": Kind.TEXT,
+    **{f"jwt:{claim}": Kind.TEXT for claim in SESSION_CLAIMS},
+    "aws:resourceaccount": Kind.TEXT,
+    "s3:resourceaccount": Kind.TEXT,
+    "s3:locationconstraint": Kind.TEXT,
+    GROUPS: Kind.TEXT,
+    DURATION: Kind.NUMBER,
 }
-LEVEL_16_MARK: Final = "sos:level16"  # Among the bindings of a trust policy that needs the level.
 VARIABLE: Final = re.compile(r"\$\{([^${}*?,]+)(?:, *'([^'{}]*)' *)?\}")  # a key and its default
 # An issuer's URL without its scheme, and a claim. A service's name has no dot, port or path.
 _CLAIM_KEY: Final = re.compile(r"(?:localhost|\[|[\w-]+(?:[./]|:\d))\S*:\S")
@@ -143,7 +127,7 @@ KeyTypes = Callable[[str], Kind | None]
 
 
 def basic_key_type(key: str) -> Kind | None:
-    """The keys of a bucket policy that nodes of every feature level can evaluate."""
+    """The keys of a bucket policy that is stored without bindings."""
     return Kind.TEXT if _is_tag(key, EXISTING_TAG_PREFIX, REQUEST_TAG_PREFIX) else KEYS.get(key)
 
 
@@ -152,7 +136,7 @@ def permission_key_type(key: str) -> Kind | None:
     is_session_claim = is_claim(key) and key.endswith((":aud", ":sub"))
     if is_session_claim or _is_tag(key, PRINCIPAL_TAG_PREFIX):
         return Kind.TEXT
-    return LATER_KEYS[key].kind if key in LATER_KEYS else basic_key_type(key)
+    return EXTENDED_KEYS.get(key) or basic_key_type(key)
 
 
 def trust_key_type(key: str) -> Kind | None:
@@ -160,35 +144,6 @@ def trust_key_type(key: str) -> Kind | None:
     if is_claim(key) or key == SESSION_TAG_KEYS or _is_tag(key, SESSION_TAG_PREFIX):
         return Kind.TEXT
     return permission_key_type(key) if key.startswith(("aws:", "sts:")) else None
-
-
-def policy_level(stored: str | bytes) -> int:
-    """Return the highest level among a policy's ``LATER_KEYS``, actions and bindings."""
-    try:
-        return max(_levels(json.loads(stored)), default=LEVEL_BASE)
-    except ValueError, RecursionError:
-        return LEVEL_BASE  # Gateways validate policies, but a command can hold any bytes.
-
-
-def _levels(value: object) -> Iterator[int]:
-    keys: list[str] = []
-    if isinstance(value, list):
-        for item in value:
-            yield from _levels(item)
-    elif isinstance(value, dict):
-        keys = [name.lower() for name in value]
-        yield from _levels(list(value.values()))
-        if LEVEL_16_MARK in keys:
-            yield LEVEL_ENCODED_BODIES
-        if names_later_action(value):
-            yield LEVEL_TRUSTED_TIME
-    elif isinstance(value, str):
-        keys = [name.strip().lower() for name, _default in VARIABLE.findall(value)]
-        if value.lower() in ADMIN_ACTIONS:
-            yield LEVEL_ENCODED_BODIES
-        elif value.lower() == DEPLOY_WEBSITE:
-            yield LEVEL_TEAMS
-    yield from (LATER_KEYS[key].level for key in keys if key in LATER_KEYS)
 
 
 def is_claim(key: str) -> bool:

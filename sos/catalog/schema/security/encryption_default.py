@@ -4,8 +4,6 @@ from typing import Final, NamedTuple, Self
 
 from msgspec import Struct
 
-from sos.base.features import LEVEL_TRUSTED_TIME
-
 # A gateway trusts the defaults in its view for this long after it began a read barrier. A call that
 # sets a default waits longer than that before it returns, so that every later write sees it.
 DEFAULT_LEASE_S: Final = 0.2
@@ -25,11 +23,6 @@ class BucketEncryption(NamedTuple):
     blocks_customer_keys: bool
     is_kms: bool = False
     kms_key_id: str = ""
-
-    @property
-    def level(self) -> int:
-        """The feature level that the content needs, beyond that of the setting."""
-        return LEVEL_TRUSTED_TIME if self.is_kms else 0
 
     def pack(self) -> bytes:
         """Return the stored form: two digits, and then any KMS key id after a mark."""

@@ -15,11 +15,10 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.admin_actions import ADMINISTRATOR_POLICY
 from sos.catalog.schema.fields import Codec, account_id, refuse, text
 from sos.catalog.schema.model import AccessKeyId, AccessKeyRecord, AccountId
-from sos.catalog.schema.security.condition_keys import policy_level
 from sos.shared.since import Since, StoredEnum
 
 NAME_BYTES_MAX: Final = 300  # Names and issuer URLs are parts of database keys.
-# Built-in policies that older nodes lack. A stored policy can have one of these names.
+# These built-in policies reserve no name, because a policy from before level 16 can have it.
 LEVEL_16_POLICIES: Final = frozenset(
     {ADMINISTRATOR_POLICY, "SOSOwnKeysAccess", "SOSSnapshotReadAccess"}
 )
@@ -239,11 +238,3 @@ class ChangeIdentities(Struct, frozen=True, kw_only=True):
     @property
     def records(self) -> tuple[AnyRecord, ...]:
         return (*self.identities, *self.policies, *self.providers, *self.seals, *self.keys)
-
-    def content_level(self) -> int:
-        """Return the level that the keys and actions in the command's policies need."""
-        documents = [key.policy for key in self.keys]
-        documents += [version.document for policy in self.policies for version in policy.versions]
-        for identity in self.identities:
-            documents += [identity.trust_policy, *dict(identity.inline_policies).values()]
-        return max(map(policy_level, documents), default=0)

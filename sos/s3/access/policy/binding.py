@@ -7,9 +7,8 @@ A policy from another cluster can name principals that this cluster lacks. It sh
 keeps its meaning when it is stored again.
 
 A stored policy can start with the field ``Bindings``, which maps ARNs to unique ids. Clients can
-neither send nor see it. A bucket policy has the field only if it needs feature level 11, and is
-otherwise parsed without variables, users or roles. Keys that start with ``!`` are the notes of
-``namesakes``, and need level 15.
+neither send nor see it. A bucket policy without the field is parsed without variables, users or
+roles. Keys that start with ``!`` are the notes of ``namesakes``.
 """
 
 import json
@@ -20,11 +19,10 @@ from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import CANONICAL_ID, CARRIED_POLICY_START, AccountId, account_number
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.policy.model import Policy, PolicyKind, split_arn
-from sos.s3.access.policy.notes import Notes, level_16_note
+from sos.s3.access.policy.notes import Notes, aws_audience_note
 from sos.s3.access.policy.parser import parse_policy, split_bindings, with_bindings
 from sos.s3.access.policy.references import Reference, Row, number_in, references, rewritten
 from sos.s3.access.policy.text import refuse_bindings, serialize_policy, statements_of
-from sos.s3.access.policy.trust import needs_level_16
 from sos.s3.errors import MalformedPolicy
 
 if TYPE_CHECKING:
@@ -41,8 +39,8 @@ def bind_trust_policy(view: RowReader, text: str) -> str:
     data = text.encode(errors="surrogatepass")
     refuse_bindings(data)
     policy = parse_policy(data, PolicyKind.TRUST)
-    if needs_level_16(policy):
-        data = with_bindings(data, level_16_note())
+    if any(key.endswith(":oaud") for key in policy.condition_keys):
+        data = with_bindings(data, aws_audience_note())
     return bind_principals(view, data, policy).decode()
 
 

@@ -6,7 +6,12 @@ Only new input is translated. A policy from the catalog, a backup or a mirror ke
 import re
 from typing import Final
 
-from sos.s3.access.actions import IDENTITY_ACTIONS, LATER_ACTIONS, LISTEN, WITH_SOS_ACTIONS
+from sos.s3.access.actions import (
+    FULL_NAME_BUCKET_POLICY_ACTIONS,
+    IDENTITY_ACTIONS,
+    LISTEN,
+    WITH_SOS_ACTIONS,
+)
 from sos.s3.access.policy.minio import with_aws_conditions
 from sos.s3.access.policy.parser import POLICY_FIELDS
 from sos.s3.access.policy.references import UNIQUE_ID, Row, values_of
@@ -54,7 +59,7 @@ def translated_statement(row: Row, ignored: list[str]) -> Row | None:
 def _has_no_effect(action: str, row: Row) -> bool:
     if action in WITH_SOS_ACTIONS or action == LISTEN or not _S3_ACTION.fullmatch(action):
         return False
-    if action in LATER_ACTIONS and row.get("Effect") == "Deny":
+    if action in FULL_NAME_BUCKET_POLICY_ACTIONS and row.get("Effect") == "Deny":
         return False
     return action in IDENTITY_ACTIONS or row.get("Effect") == "Allow"  # A Deny may be misspelt.
 

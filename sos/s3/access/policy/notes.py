@@ -5,19 +5,18 @@ from typing import Final
 
 from msgspec import Struct
 
-from sos.catalog.schema.security.condition_keys import LEVEL_16_MARK
-
 # The key of a note is a prefix and a subject. Notes sort before the ARNs.
 _NAMES: Final = "!name:"
 _ACCOUNT: Final = "!account:"
 _IDENTITY: Final = "!id:"
 _ORIGINAL: Final = "!was:"
 _FIRST_OWNER: Final = "!owner"
+_AWS_AUDIENCE: Final = "sos:level16"  # This note has no subject.
 
 
-def level_16_note() -> dict[str, str]:
-    """Return the bindings that mark a trust policy as one that needs feature level 16."""
-    return {LEVEL_16_MARK: ""}
+def aws_audience_note() -> dict[str, str]:
+    """Return the bindings that give the key ``:oaud`` its meaning in a stored trust policy."""
+    return {_AWS_AUDIENCE: ""}
 
 
 def predates_aws_audience(bindings: Mapping[str, str]) -> bool:
@@ -25,7 +24,7 @@ def predates_aws_audience(bindings: Mapping[str, str]) -> bool:
 
     A new policy has no bindings yet, and gets the current meaning.
     """
-    return bool(bindings) and LEVEL_16_MARK not in bindings
+    return bool(bindings) and _AWS_AUDIENCE not in bindings
 
 
 class Notes(Struct, kw_only=True):

@@ -23,11 +23,11 @@ from sos.catalog.schema.security.condition_keys import (
     permission_key_type,
     trust_key_type,
 )
-from sos.catalog.schema.security.later_actions import NEW_ACTIONS
 from sos.s3.access.actions import (
     ACTIONS,
+    FULL_NAME_ACTIONS,
+    FULL_NAME_BUCKET_POLICY_ACTIONS,
     IDENTITY_ACTIONS,
-    LATER_ACTIONS,
     LIST,
     LISTEN,
     OBJECT,
@@ -86,7 +86,7 @@ _SERVICES_WITH_RESOURCES: Final = ("*", "s3:", SOS_SERVICE, "iam:")
 _SERVICES: Final = (*_SERVICES_WITH_RESOURCES, "sts:", "admin:")
 _EVERYTHING: Final = Resource(Pattern("*"), Pattern("*"))
 _S3_SCOPE: Final = Pattern(S3_SCOPE)
-_RELEASED_IDENTITY_ACTIONS: Final = IDENTITY_ACTIONS - NEW_ACTIONS
+_WILDCARD_ACTIONS: Final = IDENTITY_ACTIONS.difference(FULL_NAME_ACTIONS)
 
 
 class _Grammar(NamedTuple):
@@ -438,8 +438,8 @@ def _check_action(text: str, kind: PolicyKind) -> None:
     if kind is PolicyKind.TRUST:
         _check_action_exists(text, TRUST_ACTIONS)
     elif text.lower().startswith(("s3:", SOS_SERVICE)) and text.lower() not in EXPLICIT_ACTIONS:
-        is_new = text.lower() in NEW_ACTIONS
-        _check_action_exists(text, NEW_ACTIONS if is_new else _RELEASED_IDENTITY_ACTIONS)
+        is_full_name = text.lower() in FULL_NAME_ACTIONS
+        _check_action_exists(text, FULL_NAME_ACTIONS if is_full_name else _WILDCARD_ACTIONS)
 
 
 def _check_bucket_statement(
@@ -447,8 +447,8 @@ def _check_bucket_statement(
 ) -> None:
     bucket = grammar.bucket
     known = ACTIONS if grammar.is_basic else WITH_SOS_ACTIONS
-    later = LATER_ACTIONS.keys() & map(str.lower, actions)  # No wildcard stands for these alone.
-    known = known | {action: LATER_ACTIONS[action] for action in later}
+    named = FULL_NAME_BUCKET_POLICY_ACTIONS.keys() & map(str.lower, actions)
+    known = known | {action: FULL_NAME_BUCKET_POLICY_ACTIONS[action] for action in named}
     for text in resources:
         _check_resource(text, bucket)
     if "NotAction" in row or "NotResource" in row:

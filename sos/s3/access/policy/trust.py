@@ -125,19 +125,6 @@ def open_to_other_customers(policy: Policy) -> str | None:
     return None
 
 
-def needs_level_16(policy: Policy) -> bool:
-    """Whether older nodes would refuse or misread a trust policy."""
-    conditions = (
-        condition for statement in policy.statements for condition in statement.conditions
-    )
-    on_claims = [condition for condition in conditions if is_claim(condition.key)]
-    if any(
-        "Bool" in condition.operator or condition.key.endswith(":oaud") for condition in on_claims
-    ):
-        return True
-    return not all(_restrictions(*grant, _SUBJECT_CLAIMS) for grant in _web_grants(policy))
-
-
 def _web_grants(policy: Policy) -> Iterable[tuple[Statement, str]]:
     """Yield each Allow with each issuer whose audience it names."""
     for statement in policy.covering(WEB_IDENTITY_ACTION):
