@@ -164,9 +164,9 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     if command.whole is not None and command.whole.algorithm is not whole_algorithm(upload):
         return Decision(Rejection.PART_CHECKSUM_TYPE)
     body = command.body
-    naming = decide_body(view, body, command.bucket)
-    if isinstance(naming, Rejection):
-        return Decision(naming)
+    body_writes = decide_body(view, body, command.bucket)
+    if isinstance(body_writes, Rejection):
+        return Decision(body_writes)
     size_bytes = size_of(body, is_encrypted=is_encrypted)
     refusal = part_quota_refusal(view, bucket, upload.upload, command.number, size_bytes)
     if refusal is not None:
@@ -199,7 +199,7 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
         kms_label=None if upload.encryption is None else upload.encryption.kms_label,
     )
     writes: list[Write] = [
-        *naming,
+        *body_writes,
         *references.writes(),
         PutRow(PARTS, (upload.upload, record.number), record),
         CountPart(upload, record.number, change_bytes),

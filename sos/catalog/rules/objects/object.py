@@ -75,9 +75,9 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
     if refusal is not None:
         return Decision(refusal)
     body = command.body
-    naming = decide_body(view, body, command.bucket)
-    if isinstance(naming, Rejection):
-        return Decision(naming)
+    body_writes = decide_body(view, body, command.bucket)
+    if isinstance(body_writes, Rejection):
+        return Decision(body_writes)
     record = ObjectRecord(
         blob=None if body is None else body.blob,
         inline=isinstance(body, InlineBody),
@@ -97,7 +97,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
     placed = change.place(command.key, record, Cause.POST if command.is_form else Cause.PUT)
     if (refusal := change.quota_refusal()) is not None:
         return Decision(refusal)
-    return Decision(stored(view, bucket, command.key, placed, position), change.writes(naming))
+    return Decision(stored(view, bucket, command.key, placed, position), change.writes(body_writes))
 
 
 @rule_for(CopyObject)
@@ -151,17 +151,17 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
     result = stored(view, bucket, command.key, placed, position)
     if source_bucket.versioning is not Versioning.NEVER:
         result = replace(result, source_version=source.version)
-    return Decision(result, change.writes(bytes_of_copy.naming))
+    return Decision(result, change.writes(bytes_of_copy.body_writes))
 
 
 class _BytesOfCopy(NamedTuple):
-    """The bytes of a copy. ``naming`` registers a new body. Otherwise the source's is shared."""
+    """The bytes of a copy. Without ``body_writes``, it shares the body of its source."""
 
     blob: BlobId | None
     inline: bool
     etag: str
     md5: bytes
-    naming: list[Write]
+    body_writes: list[Write]
 
 
 def _bytes_of_copy(
@@ -176,11 +176,11 @@ def _bytes_of_copy(
     size_bytes = size_of(new.body, is_encrypted=command.encryption is not None)
     if command.checksum is None or size_bytes != source.size_bytes:
         return Rejection.SOURCE_CHANGED
-    naming = decide_body(view, new.body, command.bucket)
-    if isinstance(naming, Rejection):
-        return naming
+    body_writes = decide_body(view, new.body, command.bucket)
+    if isinstance(body_writes, Rejection):
+        return body_writes
     blob = None if new.body is None else new.body.blob
-    return _BytesOfCopy(blob, isinstance(new.body, InlineBody), new.md5.hex(), new.md5, naming)
+    return _BytesOfCopy(blob, isinstance(new.body, InlineBody), new.md5.hex(), new.md5, body_writes)
 
 
 def _has_same_key(copy: Encryption | None, source: Encryption | None) -> bool:

@@ -124,7 +124,7 @@ def decide_transact(view: CatalogView, command: Transact, position: Position) ->
             if isinstance(operation, UndoKey) and _drops_acl(operation)
         ),
     )
-    return Decision(result, change.writes(planner.naming))
+    return Decision(result, change.writes(planner.body_writes))
 
 
 def _refused(
@@ -185,7 +185,7 @@ class _Planner:
     """Checks operations and builds their records, before any of them changes a key.
 
     It references the bytes of every source, so that no operation can release bytes that a later one
-    copies. ``naming`` collects the writes that register the new bodies.
+    copies. ``body_writes`` collects the writes that register the new bodies.
     """
 
     def __init__(
@@ -196,7 +196,7 @@ class _Planner:
         position: Position,
         change: BucketChange,
     ) -> None:
-        self.naming: list[Write] = []
+        self.body_writes: list[Write] = []
         self._view = view
         self._bucket = bucket
         self._command = command
@@ -245,10 +245,10 @@ class _Planner:
             if ids & self._new_blobs:
                 return Rejection.BLOB_ALREADY_NAMED
             self._new_blobs |= ids
-        naming = decide_body(view, body, self._command.bucket)
-        if isinstance(naming, Rejection):
-            return naming
-        self.naming += naming
+        body_writes = decide_body(view, body, self._command.bucket)
+        if isinstance(body_writes, Rejection):
+            return body_writes
+        self.body_writes += body_writes
         return ObjectRecord(
             blob=None if body is None else body.blob,
             inline=isinstance(body, InlineBody),

@@ -374,8 +374,8 @@ class BucketChange:
             added_objects=self.added_objects - exempt_objects,
         )
 
-    def writes(self, naming: Sequence[Write] = (), *, uploads: int = 0) -> list[Write]:
-        """Return all writes: ``naming`` for new blobs, references, rows, events and counters.
+    def writes(self, body_writes: Sequence[Write] = (), *, uploads: int = 0) -> list[Write]:
+        """Return all writes: ``body_writes``, references, rows, events and counters.
 
         ``uploads`` is the change in the number of uploads in progress. There are no writes if
         nothing changed.
@@ -383,7 +383,7 @@ class BucketChange:
         if not self._rows:
             return []
         return [
-            *naming,
+            *body_writes,
             *self.references.writes(),
             *self._rows,
             *(() if self._events is None else self._events.writes),
