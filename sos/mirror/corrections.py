@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityRecord
-from sos.iam.access_levels import Access, grants_history_in_prefix
+from sos.iam.access_levels import Access
 from sos.iam.bucket_grants import (
     POLICY_NAME,
     covers,
@@ -178,16 +178,15 @@ class _Narrowing:
 
     def _with_grants(self, record: IdentityRecord, grants: set[BucketGrant]) -> IdentityRecord:
         """Return ``record`` as the commands would leave it with these grants."""
-        document = write_grants(grants, without_history=self._without_history(grants))
+        document = write_grants(grants, without_history=self._without_history())
         policies = record.inline_policies
         others = tuple(inline for inline in policies if inline[0].lower() != POLICY_NAME)
         written = ((POLICY_NAME, document),) if grants else ()
         return replace(record, inline_policies=others + written)
 
-    def _without_history(self, grants: set[BucketGrant]) -> set[BucketGrant]:
-        """A kept grant stays as it is. For a new one, the feature level decides."""
-        added = set() if grants_history_in_prefix(self._comparison.rows) else grants - self._kept
-        return added | (grants_without_history(self._record) & self._kept)
+    def _without_history(self) -> set[BucketGrant]:
+        """A kept grant stays as it is. A new one includes the history."""
+        return grants_without_history(self._record) & self._kept
 
     def _layers(self, record: IdentityRecord) -> Layers:
         return self._comparison.here(IdentityHolder(record))

@@ -22,7 +22,7 @@ from sos.catalog.schema.security.identities import (
 )
 from sos.catalog.schema.security.identity_tables import IDENTITIES
 from sos.catalog.store.reading.views import View
-from sos.iam.access_levels import Access, Names, access_policy, grants_history_in_prefix
+from sos.iam.access_levels import Access, Names, access_policy
 from sos.iam.declaration import Step
 from sos.iam.directory import RecordChange
 from sos.s3.access.decisions import decide_trust
@@ -88,8 +88,7 @@ def stated_grants(account: AccountId, steps: Iterable[Step]) -> list[StatedGrant
 
 def restated_grant(view: View, grant: StatedGrant) -> Iterator[AccessChange]:
     if record := IdentityReader(view).identity_named(grant.account, grant.kind, grant.name):
-        has_history = grants_history_in_prefix(view)
-        text = access_policy(grant.access, grant.buckets, grant.prefixes, has_history=has_history)
+        text = access_policy(grant.access, grant.buckets, grant.prefixes, has_history=True)
         policy = parse_policy(text, PolicyKind.IDENTITY)
         yield _difference(_subject(view, record), [], [("", policy)])
 

@@ -6,7 +6,6 @@ import msgspec
 import pytest
 
 from sos.base.names.admin_actions import Admin
-from sos.catalog.schema.released.identities import needs_level_16
 from sos.iam.errors import InvalidInput
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
 from sos.s3.access.administration import admin_denials
@@ -72,16 +71,6 @@ def test_a_stored_policy_keeps_the_name_of_the_built_in_one(iam):
 def test_an_import_cannot_name_the_built_in_policy(iam):
     user = ALICE | {"SecretAccessKey": "12345678", "Enabled": True}
     assert iam.error("ImportMinioUser", **user, Policies=["SOSAdministrator"]) == "NoSuchEntity"
-
-
-def test_granting_an_action_needs_the_new_feature_level(iam, monkeypatch):
-    iam.create("User", "alice")
-    proposed = []
-    monkeypatch.setattr(iam, "apply", proposed.append)
-    iam("PutUserPolicy", **ALICE, **inline(READ))
-    iam("PutUserPolicy", **ALICE, **inline(GRANT.replace("Admin", r"\u0041DMIN")))
-    iam("AttachUserPolicy", **ALICE, PolicyArn=BUILTIN)
-    assert [needs_level_16(command) for command in proposed] == [False, True, True]
 
 
 @pytest.fixture

@@ -12,7 +12,6 @@ from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import CreateAccount, PutBucketSetting
 from sos.catalog.schema.model import (
-    CARRIED_POLICY_START,
     NOBODY,
     BucketSetting,
     account_named,
@@ -235,14 +234,6 @@ def test_deny_of_a_source_without_names_applies_or_is_reported(a, b, form):
     found = b.take(without_names(a))
     expected = (MORE_OPEN, [True]) if form in ("id", "number") else ([], [False])
     assert (found, b.reads(b.user("ann"))) == expected
-
-
-def test_deny_needs_its_user_below_the_level(a, b):
-    a.put(deny(*READ, **a.naming("principal", a.user("ann"))))
-    assert b.take(a, has_level=False) == MORE_OPEN
-    ann = b.user("ann")
-    assert (b.take(a, has_level=False), b.reads(ann)) == ([], [False])
-    assert not b.described().documents[POLICY].startswith(CARRIED_POLICY_START)
 
 
 @pytest.mark.parametrize(("resource", "count"), [("bucket/secret/*", 1), ("*", 0), ("other/*", 0)])
