@@ -17,13 +17,11 @@ from botocore.exceptions import ClientError
 from tests.support.cluster.encryption import KEY, OTHER_KEY, SSE, b64, key_headers, sse_c
 from tests.support.cluster.nodes import (
     MASTER_KEY,
-    REPOSITORY,
     ROOT_ACCESS_KEY,
     ROOT_SECRET_KEY,
     Cluster,
 )
 from tests.support.cluster.operator import refusal, run, run_json
-from tests.support.cluster.releases import RELEASE_0_3_0, checkout
 from tests.support.s3.raw_client import Credentials, RawClient, Signer
 from tests.support.s3.tls import make_certificate
 
@@ -495,27 +493,3 @@ def test_policy_denies_uploads_without_encryption(s3, bucket, target, mode, cond
 
 
 # --- upgrades -------------------------------------------------------------------------------------
-def test_encryption_gets_501_while_a_member_runs_an_older_release(tmp_path):
-    (tmp_path / "old").mkdir()
-    old = checkout(RELEASE_0_3_0, tmp_path / "old")
-    with Cluster(tmp_path, count=2, flags=["--s3-superset", "true"]) as cluster:
-        for node in cluster.nodes:
-            node.program = old
-        cluster.start()
-        new = cluster.nodes[0]
-        cluster.stop_node(new)
-        new.program, new.environment["SOS_MASTER_KEY"] = REPOSITORY, MASTER_KEY
-        cluster.start_node(new)
-        cluster.wait_ready()
-        s3, target = client_of(new), {"Bucket": "mixed", "Key": "k"}
-        s3.create_bucket(Bucket="mixed")
-        s3.put_object(Bucket="mixed", Key="clear", Body=b"x")
-        copy = {**target, "CopySource": "mixed/clear"}
-        refused = (501, "NotImplemented")
-        for mode in ("sse-s3", "sse-c"):
-            assert failure(s3.put_object, **target, Body=b"x", **WRITE[mode]) == refused
-            assert failure(s3.copy_object, **copy, **WRITE[mode]) == refused
-            assert failure(s3.create_multipart_upload, **target, **WRITE[mode]) == refused
-        assert failure(configure, s3=s3, bucket="mixed") == refused
-        assert failure(s3.head_object, **target)[0] == 404
-        s3.delete_bucket_encryption(Bucket="mixed")  # This succeeds in the older release too.

@@ -99,7 +99,7 @@ def test_an_import_from_an_emptied_minio_deletes_no_converted_object(tmp_path, r
     with server.serving() as s3:
         assert_import_deletes_nothing(tmp_path / "first", s3, data)
         for flags in (["--dry-run"], []):
-            assert ("feature level" in cleanup(data, *flags)) == (release is not None)
+            assert ("take a new backup" in cleanup(data, *flags)) == (release is not None)
         saved = sos("backup", "create", tmp_path / "backup", "--data", data, "--no-encryption")
         assert saved.returncode == 0, saved.stderr
 

@@ -10,9 +10,8 @@ from tests.support.brokers.broker import PASSWORD, USER
 from tests.support.brokers.kafka import Kafka
 from tests.support.brokers.nats import Nats
 from tests.support.brokers.rabbitmq import RabbitMq
-from tests.support.cluster.nodes import REPOSITORY, free_ports
+from tests.support.cluster.nodes import free_ports
 from tests.support.cluster.objects import until
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.s3.conversion import Server, fill_small, sos, stopped_volume
 from tests.support.s3.minio import MC, run_script, serve_minio
 from tests.support.s3.minio_events import comparable
@@ -248,20 +247,3 @@ def test_amqp_event_without_a_queue_is_skipped_unless_it_is_mandatory(brokers, t
         until(lambda: "photos/second" in keys_in("lenient"), "the later upload", DEADLINE_S)
         until(lambda: rows() == [(1, False), (0, True)], "a skip and a failure", DEADLINE_S)
         assert keys_in("strict") == ["photos/first"]
-
-
-def test_queue_variable_keeps_the_way_back_to_an_older_release(tmp_path):
-    nats = {"address": f"127.0.0.1:{free_ports(1)[0]}", "subject": "events"}
-    variables = as_variables({"nats": nats})
-    server = Server(tmp_path, [tmp_path / "data"])
-    server.tree = older = checkout(RELEASE_0_8_0, tmp_path)
-    with server.serving(**variables) as s3:
-        s3.create_bucket(Bucket="photos")
-
-    server.tree = REPOSITORY
-    with server.serving(**variables):
-        mc(server.store, tmp_path, "mc event add store/photos arn:minio:sqs::PRIMARY:nats")
-
-    server.tree = older
-    with server.serving(**variables) as s3:
-        s3.put_object(Bucket="photos", Key="cat")

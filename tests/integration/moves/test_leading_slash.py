@@ -5,7 +5,6 @@ import pytest
 from sos.base.errors import StartRefused
 from tests.support.cluster.identity import allow, create_user
 from tests.support.cluster.operator import error_code, s3_client
-from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.moves.callers import boto_client
 from tests.support.moves.moves import import_bucket, mirror_and_promote
 from tests.support.moves.store import run_as
@@ -61,23 +60,6 @@ def test_import_of_a_key_with_a_slash_needs_the_setting_off(sites):
     assert "drop-leading-slash disable" in problem["message"]
     run_as(target, "root", "bucket", "drop-leading-slash", "disable", "imported", "--yes")
     assert import_bucket(source, target, "imported")["problems"] == []
-
-
-def test_released_store_receives_the_objects_without_the_setting(sites, tmp_path_factory):
-    source = source_with(sites, "mirrored", "imported", "restored")
-    target = sites.new_site()
-    target.program = checkout(RELEASE_0_7_0, tmp_path_factory.mktemp("release"))
-    target.start()
-    assert "newer release" in str(mirror_and_promote(source, target, "mirrored"))
-    assert "no sos-leading-slash setting" in str(import_bucket(source, target, "imported"))
-    backup = sites.new_path("backup")
-    source.run("backup", "create", backup, "--no-encryption")
-    words = ("restore", backup, "--bucket", "restored", "--into", "restored")
-    report = target.run(*words, "--allow-denied-readers")  # That release cannot check the readers.
-    assert "leading_slash" in str(report["protection_differences"])
-    assert [row["objects"] for row in target.run("bucket", "list")] == [1, 1, 1]
-    boto_client(target).create_bucket(Bucket="old")
-    assert import_bucket(target, source, "old")["problems"] == []
 
 
 def test_restore_or_import_that_lifts_a_deny_names_its_holder(sites):

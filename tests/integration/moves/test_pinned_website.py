@@ -1,7 +1,6 @@
 """A pinned website stays off where a move does not carry its snapshot, and the command says so."""
 
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
-from tests.support.moves.callers import Connection, boto_client, key_of
+from tests.support.moves.callers import Connection, key_of
 from tests.support.moves.moves import mirror_and_promote
 from tests.support.moves.store import run_as
 
@@ -48,14 +47,6 @@ def test_site_is_off_after_each_move_without_snapshots(sites):
         assert is_off(target, bucket)
         assert not is_off(source, bucket)
     source.run("bucket", "delete", "restored", "--force", "--yes")
-
-
-def test_released_mirror_follows_a_bucket_with_a_website(sites, tmp_path_factory):
-    source, target = source_with(sites, "site"), sites.new_site()
-    target.program = checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("release"))
-    target.start()
-    mirror_and_promote(source, target, "site")
-    assert boto_client(target).list_objects_v2(Bucket="site")["KeyCount"] == 1
 
 
 def test_copy_keeps_the_pin_that_the_move_advised(sites):

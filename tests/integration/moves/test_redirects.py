@@ -1,10 +1,6 @@
-"""An object's website redirect in a mirror's later rounds, and with a released target."""
+"""An object's website redirect in a mirror's later rounds."""
 
-from sos.admin.client import request_json
-from sos.tools.transfer import member_levels
-from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.moves.callers import boto_client, key_of
-from tests.support.moves.moves import import_bucket
 
 PAGE = {"Bucket": "site", "Key": "page"}
 
@@ -28,22 +24,3 @@ def test_mirror_follows_a_changed_redirect(sites):
     boto_client(source).copy_object(**PAGE, CopySource=PAGE, WebsiteRedirectLocation="/two")
     target.run("mirror", "wait", "site")
     assert boto_client(target).head_object(**PAGE)["WebsiteRedirectLocation"] == "/two"
-
-
-def test_import_into_a_released_store_reports_the_redirect(sites, tmp_path_factory, monkeypatch):
-    """A store that has just started does not know its members' levels at first."""
-
-    def status_without_levels_once(*arguments, **options):
-        monkeypatch.setattr(member_levels, "request_json", request_json)
-        status = request_json(*arguments, **options)
-        return status | {"members": [row | {"level": None} for row in status["members"]]}
-
-    monkeypatch.setattr(member_levels, "request_json", status_without_levels_once)
-    source = source_with_redirect(sites)
-    target = sites.new_site()
-    target.program = checkout(RELEASE_0_7_0, tmp_path_factory.mktemp("release"))
-    target.start()
-    (problem,) = import_bucket(source, target, "site")["problems"]
-    assert member_levels.request_json is request_json, "the first status was not replaced"
-    assert "redirect location was dropped" in problem["message"]
-    assert boto_client(target).head_object(**PAGE)["ContentLength"] == 300_000

@@ -13,9 +13,8 @@ from sos.cli.commands import sos
 from sos.client import Client, LostObject, RollbackIncomplete
 from tests.support.cluster import backups, operator
 from tests.support.cluster.losses import lose_objects
-from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import request
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.console_client import ConsoleClient
 
 OLD = b"o" * 20 * KIB
@@ -144,28 +143,6 @@ def test_copies_and_forks_replace_no_readable_object(node):
 
     assert bodies(node, bucket, "changed", "parts") == [b"new", b"new"]
     assert bodies(node, "fork", "intact") == [OLD]
-
-
-def test_below_the_feature_level_the_rollback_is_refused(tmp_path):
-    with Cluster(tmp_path, count=1) as cluster:
-        (node,) = cluster.nodes
-        node.program = checkout(RELEASE_0_8_0, tmp_path)
-        cluster.start()
-        bucket = changed_bucket(node)
-        cluster.stop_node(node)
-        node.program = REPOSITORY
-        cluster.start()
-        damage(node, bucket)
-        rollback = ("snapshot", "rollback", bucket, "good", "--yes")
-
-        refused = run(node, *rollback)
-        assert refused.exit_code == 1
-        assert "raise-level" in f"{refused.stderr}{refused.exception}"
-        assert bodies(node, bucket, "changed", "parts", "intact") == [b"new"] * 3
-        assert run(node, *rollback, "--prefix", "in").exit_code == 0
-
-        assert operator.run(node, "cluster", "raise-level", "--yes").exit_code == 0
-        assert json.loads(run(node, *rollback, "--json").stdout)["lost_objects"] == LOST
 
 
 def test_task_names_no_key_to_a_caller_who_may_not_list(node):

@@ -11,8 +11,7 @@ import pytest
 from tests.support.cluster.admin_requests import set_quota
 from tests.support.cluster.encryption import BUCKET_DEFAULT, SSE_C
 from tests.support.cluster.nodes import MASTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
-from tests.support.cluster.objects import blobs_on_disk, content, have_equal_digests
-from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.cluster.objects import blobs_on_disk, content
 from tests.support.faults.dropping_proxy import DroppingProxy
 from tests.support.s3.boto3_calls import connect, error_of, retried
 from tests.support.s3.raw_client import Credentials, RawClient
@@ -329,20 +328,3 @@ def test_retried_write_unless_etag_does_not_fail_on_its_own_object(cluster, s3, 
         proxy.drop_next_response()
         retried(lossy.put_object(Bucket=bucket, Key="k", Body=b"x", IfNoneMatch=ETAG))
     assert contents(s3, bucket) == {"k": b"x"}
-
-
-def test_members_of_0_5_0_apply_a_write_unless_etag(tmp_path):
-    (tmp_path / "old").mkdir()
-    old = checkout(RELEASE_0_5_0, tmp_path / "old")
-    with Cluster(tmp_path, flags=["--s3-compat", "minio"]) as mixed:
-        for node in mixed.nodes[1:]:
-            node.program = old
-        mixed.start()
-        with connect(mixed.nodes[0].endpoint) as s3, connect(mixed.nodes[1].endpoint) as old_s3:
-            s3.create_bucket(Bucket="mixed")
-            call = {"Bucket": "mixed", "Key": "k", "IfNoneMatch": ETAG}
-            s3.put_object(**call, Body=b"first")
-            s3.put_object(**call, Body=b"x")
-            assert error_of(s3.put_object, **call, Body=b"late")["Code"] == "PreconditionFailed"
-            assert contents(old_s3, "mixed") == {"k": b"x"}
-        mixed.wait(lambda: have_equal_digests(mixed), "both releases agree")

@@ -11,7 +11,6 @@ from sos.tools.movers.importer.objects.comparison import Comparison
 from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import http_status, run_json, s3_client
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 from tests.support.s3.imports import (
     histories,
     import_report,
@@ -307,27 +306,6 @@ def test_policy_that_the_targets_own_block_refuses_keeps_its_deny(source, node):
     assert http_status(f"{node.endpoint}/blocked/k") == 403
     with pytest.raises(ClientError, match="AccessDenied"):
         new.delete_object(Bucket="blocked", Key="k")
-
-
-def test_import_from_and_into_0_6_0_carries_a_deny_or_reports_it(node, tmp_path):
-    (tmp_path / "release").mkdir()
-    with Cluster(tmp_path / "cluster", count=1) as cluster:
-        old = cluster.nodes[0]
-        old.program = checkout(RELEASE_0_6_0, tmp_path / "release")
-        cluster.start()
-        for site, name in ((old, "upward"), (node, "downward")):
-            root = {"aws:PrincipalAccount": run_json(site, "account", "create", "root")["number"]}
-            denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:DeleteObject"}
-            s3_client(site).create_bucket(Bucket=name)
-            put_policy(s3_client(site), name, denial | {"Condition": {"StringEquals": root}})
-
-        upward = import_report(node, old.endpoint, KEYS, "upward")
-        downward = import_report(old, node.endpoint, KEYS, "downward")
-
-    assert upward["problems"] == differences(upward) == []
-    with pytest.raises(ClientError, match="AccessDenied"):
-        s3_client(node).delete_object(Bucket="upward", Key="k")
-    assert differences(downward) == [("policy", "more_open")]
 
 
 @pytest.mark.parametrize("owner", ["root", "tenant"])

@@ -75,10 +75,6 @@ def released(tmp_path_factory):
         subprocess.run(
             [sys.executable, "-m", "sos", *create], cwd=program, env=variables, check=True
         )
-        # A node without the calls still gets a bucket, and says why it cannot get blobs.
-        words = ("--bucket", "data", "--into", "data", "--allow-denied-readers")
-        sos_json("restore", backup, *words, *admin_of(node))
-        assert "upgraded node" in sos("restore", backup, "--missing", *admin_of(node)).stderr
         return SimpleNamespace(backup=backup, versions=versions(s3, "data"))
 
 

@@ -9,7 +9,7 @@ from tests.support.cluster.identity import aws_client
 from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.operator import error_code, run_json, s3_client
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
 from tests.support.samples.policies import S3, allow, deny, document
 
@@ -193,7 +193,7 @@ def test_cluster_restore_names_what_it_changes(sites, tmp_path):
     assert "--keep" in sos("restore", sites.backups / "b", "--data", tmp_path / "text").stdout
 
 
-@pytest.mark.parametrize("release", [None, RELEASE_0_6_0], ids=["this release", "0.6.0"])
+@pytest.mark.parametrize("release", [None, RELEASE_0_9_0], ids=["this release", "0.9.0"])
 def test_cluster_that_cannot_take_a_protection_names_it(sites, tmp_path, release):
     with Cluster(tmp_path / "bare", count=1) as cluster:  # It has no master key.
         (node,) = cluster.nodes
@@ -207,4 +207,4 @@ def test_cluster_that_cannot_take_a_protection_names_it(sites, tmp_path, release
         found = differences(sos_json(*restore), "data")
 
     assert ("encryption", "more_open") in found
-    assert (("policy", "more_open") in found) == bool(release)
+    assert ("policy", "more_open") not in found

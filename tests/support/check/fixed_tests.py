@@ -162,7 +162,7 @@ FEATURES: Final = {
     ),
     "aws:kms": Feature(
         quick="integration/encryption/test_kms_label.py::test_no_spelling_*",
-        fault="integration/releases/test_kms_label_with_0_8_0.py",
+        fault="integration/encryption/test_kms_label.py::test_labels_and_defaults_survive_*",
     ),
     "users and policies": Feature(
         quick="""

@@ -287,7 +287,7 @@ def test_generic_commands_cannot_bypass_the_feed_state(catalog):
 
 def test_only_commands_for_a_recording_bucket_need_the_new_level():
     assert command_level(encode_command(tag("a", modified_ms=0))) == LEVEL_MULTIPART
-    for command in (tag("a"), set_feed(), set_notification(b"rules"), set_notification(None)):
+    for command in (tag("a"), set_feed()):
         assert command_level(encode_command(command)) == LEVEL_TRANSACTIONS
 
 
