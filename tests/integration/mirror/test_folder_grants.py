@@ -56,4 +56,4 @@ def test_suggested_grant_adds_no_history_that_the_source_lacks(sites):
     shown = run_json(target, "user", "show", "app")
     assert [grant["Prefix"] for grant in shown["Grants"]] == ["in/"]
     assert "sos:ReadSnapshot" not in str(shown)
-    assert OPEN not in differences(sites, *DRY_RUN)
+    assert OPEN not in differences(sites, *DRY_RUN, exit_code=1)
