@@ -1,20 +1,27 @@
 """Stored policies keep their meaning, and a node of 0.9.0 can parse every new one."""
 
+import asyncio
+from unittest.mock import patch
+
 import pytest
 
+from sos.admin.stores.findings import protection_findings
+from sos.base.names.kms_key import DEFAULT_KMS_KEY
 from sos.catalog.schema.security.condition_keys import EXTENDED_KEYS, KEYS
 from sos.s3.access.policy.binding import bind_trust_policy, shown_policy
 from sos.s3.access.policy.ineffective import refuse_mistakes
 from sos.s3.access.policy.model import PolicyKind
-from sos.s3.access.policy.parser import parse_policy
+from sos.s3.access.policy.parser import parse_policy, with_bindings
+from sos.s3.access.policy.trust import CLIENT_CLAIM
 from sos.s3.errors import MalformedPolicy
 from tests.support.cluster.identity import allow, policy, trust
+
+ISSUER = "arn:aws:iam::123456789012:oidc-provider/id.test"
 
 
 def web_trust(claims, **more):
     condition = {"StringLike": {f"id.test:{name}": text for name, text in claims.items()}, **more}
-    issuer = {"Federated": "arn:aws:iam::123456789012:oidc-provider/id.test"}
-    return trust(issuer, "sts:AssumeRoleWithWebIdentity", Condition=condition)
+    return trust({"Federated": ISSUER}, "sts:AssumeRoleWithWebIdentity", Condition=condition)
 
 
 @pytest.mark.parametrize(
@@ -31,6 +38,25 @@ def test_only_a_trust_policy_with_oaud_gets_the_note_for_that_key(monkeypatch, t
     stored = bind_trust_policy(None, text)
     assert ("sos:level16" in stored) is is_marked
     assert shown_policy(None, stored) == text
+
+
+@pytest.mark.parametrize(("notes", "is_allowed"), [({}, False), ({"sos:level16": ""}, True)])
+def test_oaud_holds_only_in_a_policy_that_was_stored_with_the_note(notes, is_allowed):
+    text = web_trust({"aud": "a", "oaud": "a", "sub": "job"})
+    stored = with_bindings(text.encode(), notes | {ISSUER: "id"})
+    (statement,) = parse_policy(stored, PolicyKind.TRUST).statements
+    claims = {f"id.test:{name}": "a" for name in ("aud", "oaud", CLIENT_CLAIM)}
+    context = claims | {"id.test:sub": "job"}
+    assert all(condition.holds(context) for condition in statement.conditions) is is_allowed
+
+
+def test_doctor_reports_a_stored_role_that_other_customers_can_assume(iam):
+    arn = iam("CreateOpenIDConnectProvider", Url="https://id.test")["OpenIDConnectProviderArn"]
+    text = web_trust({"aud": "a", "sub": "organization:*"}).replace(ISSUER, arn)
+    with patch("sos.s3.access.policy.ineffective.open_to_other_customers", lambda _: None):
+        iam("CreateRole", RoleName="wide", AssumeRolePolicyDocument=text)
+    findings = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY, has_level=True))
+    assert any("also matches other customers" in finding.what for finding in findings)
 
 
 def test_policies_gain_no_key_that_0_9_0_cannot_parse():

@@ -7,6 +7,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
+from sos.base.names.kms_key import DEFAULT_KMS_KEY
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.fields import Tags
 from sos.catalog.schema.model import ObjectLock, StoredHeaders
