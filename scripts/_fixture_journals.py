@@ -2,12 +2,14 @@
 
 import json
 import random
+from copy import replace
 from itertools import zip_longest
+from pathlib import Path
 
 import dump_log
 from _fixture_workshop import Workshop
 
-from sos.catalog.schema.codec import command_level, encode_command, encode_formation
+from sos.catalog.schema.codec import command_level, decode_command, encode_entry, encode_formation
 from sos.catalog.schema.commands import RotateRootKey
 from sos.raft.apply import decode_entry
 from sos.raft.log.load import NO_INDEX
@@ -19,6 +21,7 @@ from tests.support.samples.catalog import create_bucket, formation
 from tests.support.samples.codec_cases import ALL_COMMANDS
 from tests.support.samples.uploads import open_catalog
 
+_GOLDEN = Path(__file__).parents[1] / "tests/unit/golden/catalog.json"
 _IMPORTS = """
 import sys
 from pathlib import Path
@@ -67,12 +70,10 @@ def record_journals(workshop: Workshop, node: TestNode, formed: bytes) -> None:
     served = _replay(workshop, "served", formed, entries)
     assert served["entries"][-1][2] == state.chain.hex()[:8], "the replay must match the node"
 
-    samples = [
-        sample
-        for sample in ALL_COMMANDS.values()
-        if command_level(encode_command(sample)) <= workshop.level
-    ]
-    commands = [encode_command(sample).hex() for sample in samples]
+    pinned = json.loads(_GOLDEN.read_text())["commands"]
+    samples = [bytes.fromhex(pinned[name]) for name in ALL_COMMANDS]
+    samples = [sample for sample in samples if command_level(sample) <= workshop.level]
+    commands = [sample.hex() for sample in samples]
     assert workshop.python(_IMPORTS + _ENCODE, commands) == commands, "the bytes must be released"
     with open_catalog(workshop.scratch) as catalog:
         if workshop.since("0.6.0"):
@@ -81,10 +82,11 @@ def record_journals(workshop: Workshop, node: TestNode, formed: bytes) -> None:
             full.empty()
             full.delete()
     # The root key must stay valid, or every later command would be rejected.
-    samples = [sample for sample in samples if not isinstance(sample, RotateRootKey)]
+    samples = [sample for sample in samples if type(decode_command(sample)) is not RotateRootKey]
     for seed in range(3):
         for command in random.Random(seed).sample(samples, len(samples)):
-            catalog.log.entry(create_bucket(), command)
+            creation, template = (catalog.log.operation(create_bucket()) for _ in range(2))
+            catalog.log.payload(encode_entry([creation, replace(template, command=command)]))
     entries = [(1, entry.payload) for entry in catalog.log.entries]
     sampled = _replay(workshop, "samples", encode_formation(formation()), entries)
     document = {"commands": commands, "journals": {"served": served, "samples": sampled}}

@@ -7,6 +7,9 @@ from types import SimpleNamespace
 import pytest
 
 from sos.catalog.schema.codec import decode_command, decode_formation, encode_command
+from sos.catalog.schema.commands import PutBucketSetting
+from sos.catalog.schema.mirroring.mirrors import EndMirror
+from sos.catalog.schema.security.identities import ChangeIdentities
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.release.fixtures import LEVELS, Fixture
 
@@ -19,7 +22,14 @@ def released(request, tmp_path_factory):
 
 def test_released_commands_keep_their_bytes(released):
     for command in map(bytes.fromhex, released["commands"]):
-        assert encode_command(decode_command(command)) == command
+        decoded = decode_command(command)
+        written = encode_command(decoded)
+        if type(decoded) in (ChangeIdentities, EndMirror, PutBucketSetting):
+            # Some versions of these differ only in their feature level, and are no longer written.
+            assert written[:2] + written[3:] == command[:2] + command[3:]
+            assert decode_command(written) == decoded
+        else:
+            assert written == command
 
 
 @pytest.mark.parametrize("name", ["served", "samples"])
