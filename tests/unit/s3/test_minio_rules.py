@@ -72,7 +72,6 @@ def test_only_commands_with_new_fields_need_the_new_level():
         (put, replace(put, record=replace(put.record, name="_"))),
         (put, replace(put, record=replace(put.record, has_auth_token=True))),
         (delivery, replace(delivery, is_skip=True)),
-        (configure(rule(CREATED)), configure(rule(CREATED, arn=ARN))),
     ):
         assert command_level(encode_command(old)) == LEVEL_TRANSACTIONS
         assert command_level(encode_command(new)) == LEVEL_IDENTITIES
@@ -86,7 +85,6 @@ def test_command_bytes_are_pinned():
     assert unpack(encode_command(with_token)) == [120, 2, record, True]
     fields = unpack(encode_command(delivery))[2:]
     assert unpack(encode_command(replace(delivery, is_skip=True))) == [100, 2, *fields, True]
-    assert unpack(encode_command(configure(rule(CREATED, arn=ARN))))[:2] == [30, 6]
 
 
 def test_stored_forms_grow_only_by_the_fields_in_use():

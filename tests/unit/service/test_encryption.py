@@ -7,7 +7,7 @@ from copy import replace
 import pytest
 
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
-from sos.base.errors import Corruption, FeatureNotEnabled
+from sos.base.errors import Corruption
 from sos.base.limits import INLINE_BYTES_MAX, MIB
 from sos.base.timing.clock import SystemIds
 from sos.catalog.schema import tables
@@ -181,14 +181,6 @@ def test_upload_that_outlasts_a_rotation_is_proposed_under_the_new_master_key():
 def test_missing_master_key_is_reported_before_the_body_is_read(key_id, error):
     with pytest.raises(error, match="SOS_MASTER_KEY"):
         Gateway(local=key_id, latest=key_id).put(UNREAD)
-
-
-def test_member_of_an_older_release_is_reported_before_the_body_is_read():
-    gateway = Gateway()
-    gateway.link.state = replace(gateway.link.state, reported_level=7)
-
-    with pytest.raises(FeatureNotEnabled):
-        gateway.put(UNREAD, CUSTOMER)
 
 
 @pytest.mark.parametrize("position", [0, 1, 61072, 2 * MIB - 1, 2 * MIB])

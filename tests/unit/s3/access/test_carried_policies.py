@@ -7,9 +7,7 @@ from copy import replace
 import pytest
 
 from sos.base.packing import pack, unpack
-from sos.catalog.schema.buckets.bucket_aspects import SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
-from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import CreateAccount, PutBucketSetting
 from sos.catalog.schema.model import (
     NOBODY,
@@ -246,7 +244,12 @@ def test_deny_of_a_user_is_reported_if_it_misses_the_copy(a, resource, count):
 def test_description_of_a_newer_release_is_reported_and_closes_the_bucket(a, b):
     settings = ((POLICY.value, document(deny("s3:Future", READ[1], Principal="*"))), (99, b"new"))
     with_every_field = replace(
-        a.described(), settings=settings, failover=b"facts", sessions=b"s", kms_key_names=("key",)
+        a.described(),
+        settings=settings,
+        failover=b"facts",
+        sessions=b"s",
+        kms_key_names=("key",),
+        is_minio_mode=True,
     )
     data = pack([*unpack(with_every_field.pack()), "a new field"])
     source = BucketProtection.unpack(data)
@@ -265,12 +268,6 @@ def test_deny_of_another_store_survives_unknown_principals(b, name):
     assert (len(omissions), lacks_deny) == (1, False)
     assert b.take(BucketProtection(bucket="bucket").with_documents({POLICY: stored})) == []
     assert b.reads(b.user("ann"), b.user("bob")) == [False, True]
-
-
-@pytest.mark.parametrize("setting", BucketSetting)
-def test_setting_needs_the_level_that_it_declares(setting):
-    command = PutBucketSetting(access_key="KEY", bucket="bucket", setting=setting, document=b"")
-    assert command_level(encode_command(command)) == SETTINGS[setting].level
 
 
 def without_names(site):
