@@ -29,7 +29,7 @@ x-node: &node
     SOS_S3: 0.0.0.0:9000
     SOS_ADMIN: 127.0.0.1:9400
   healthcheck:
-    test: ["CMD", "python", "-c", "import urllib.request as u; u.urlopen('http://127.0.0.1:9400/readyz', timeout=5)"]
+    test: [CMD, curl, --fail, --silent, --show-error, "http://127.0.0.1:9400/readyz"]
     interval: 5s
     timeout: 6s
     start_period: 24h # Leaves time for a migration. The first success ends the period.

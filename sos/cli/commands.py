@@ -55,6 +55,7 @@ _LAZY: Final = {
     "group": _Lazy(
         "identity.group", "group", "Manage groups, whose policies apply to all their members."
     ),
+    "helm": _Lazy("helm.commands", "helm", "Run the jobs of the Helm chart."),
     "help": _Lazy("usage", "show_help", "Show the help of a command, or a runbook."),
     "import": _Lazy(
         "transfer.importer",
@@ -131,7 +132,7 @@ _LAZY: Final = {
 }
 # The sections of `sos --help`.
 _TASKS: Final = {
-    "Run a node": ("serve", "demo", "minio", "config"),
+    "Run a node": ("serve", "demo", "minio", "config", "helm"),
     "Monitor": ("status", "doctor", "trace", "task", "scrub"),
     "Manage buckets": ("bucket", "snapshot", "lifecycle", "watch", "webhook"),
     "Control access": ("key", "user", "group", "policy", "role", "session", "issuer", "account"),

@@ -12,8 +12,6 @@ from typing import Any, Final
 
 import click
 
-from sos.admin.client import request_json
-from sos.admin.messages import JsonObject
 from sos.admin.signing import RANDOM_BYTES, seal_secret, signer_headers
 from sos.base.errors import ConfigProblems, StartRefused
 from sos.cli.minio_variables import Variables, root_login
@@ -26,7 +24,6 @@ from sos.config.cluster_key import plain_key
 from sos.config.root_keys_file import RootPair
 from sos.config.secret_files import read_cluster_key, secret_variable
 from sos.config.secret_text import parse_root_secret, without_keys
-from sos.net.address import Address
 
 _IF_DELETED: Final = (
     "If it was deleted, set SOS_ROOT_SECRET_KEY, or get a new pair from "
@@ -205,10 +202,3 @@ def from_environment(variable: str) -> str:
 def seal_for_node(data: str | None, secret: str) -> str:
     """Encrypt a secret for a request body, which is signed but may travel in clear."""
     return seal_secret(signing_secret(data), secret, salt=secrets.token_bytes(RANDOM_BYTES))
-
-
-def request_as_root(
-    admin: Address, data: str | None, method: str, path: str, body: JsonObject
-) -> JsonObject:
-    """Send a signed request for the Helm chart's jobs, which also run in older images."""
-    return request_json(admin, method, path, body=body, root_secret_key=signing_secret(data))

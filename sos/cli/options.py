@@ -2,10 +2,8 @@
 
 import os
 import sys
-from collections.abc import Callable
 from functools import partial
-from importlib import import_module
-from typing import Any, NoReturn, cast
+from typing import Any, NoReturn
 
 import click
 
@@ -65,9 +63,3 @@ def fail(message: str, exit_code: int = 1) -> NoReturn:
 def warn(message: str) -> None:
     line = with_priority(f"sos: warning: {message}\n", "warning", sys.stderr)
     click.echo(line, err=True, nl=False)
-
-
-def admins_option[Function: Callable[..., Any]](function: Function) -> Function:
-    """The Helm chart's jobs import this name, and may run in the image of another release."""
-    flags = import_module("sos.cli.target.flags")  # That module imports this one.
-    return cast(Function, flags.admins_option(function))

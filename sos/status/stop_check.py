@@ -14,8 +14,7 @@ def reasons_not_to_stop(
 ) -> list[str]:
     """Return why the cluster needs the node ``name`` now. An unknown figure is a reason too.
 
-    ``unproven`` names the members that have not confirmed a test write. The Helm chart's jobs of
-    other releases import this function.
+    ``unproven`` names the members that have not confirmed a test write.
     """
     reasons = _shortfalls(status, name, unproven)
     in_doubt = [

@@ -2,6 +2,5 @@
 
 - ``movers`` move data: backup, restore, import, and the conversion of a MinIO volume.
 - ``checkers`` check a store: its consistency, its speed, and the files of a stopped node.
-- ``transfer`` has the clients through which the movers read and write. Released Helm charts import
-  some of its modules, so they keep their names.
+- ``transfer`` has the clients through which the movers read and write.
 """

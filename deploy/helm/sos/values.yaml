@@ -49,10 +49,8 @@ policies: []
 # - {accessKey: app, existingSecret: app, existingSecretKey: password, policy: photos-only}
 # - {accessKey: reader, secretKey: a-long-secret, policy: read-only}
 users: []
-# Users from chart 0.6.0, an import or a command lack the job's tag, and are never disabled.
+# Users from an import or a command lack the job's tag, and are never disabled.
 disableUnlistedUsers: true  # Disables the users that this chart created and no longer lists.
-# Keeps the revisions of chart 0.6.0 in Helm's history, even if they have fewer storage nodes.
-keepUnguardedRevisions: false
 
 persistence:
   size: 100Gi

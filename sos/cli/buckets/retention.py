@@ -40,7 +40,7 @@ def show_versioning(api: SnapshotApi) -> Output:
 @on_bucket
 def enable(api: SnapshotApi) -> Output:
     """Keep the old version when an object of BUCKET is overwritten or deleted."""
-    api.setting("PUT", "versioning", document(_VERSIONING, element("Status", "Enabled")))
+    set_versioning(api, is_enabled=True)
     return _versioning_output(api, "enabled")
 
 
@@ -55,8 +55,13 @@ def disable(api: SnapshotApi) -> Output:
         f"A write or delete in {api.bucket} will replace the key's version that was written "
         "without versioning, even if it is an old version by now. Suspend versioning?"
     )
-    api.setting("PUT", "versioning", document(_VERSIONING, element("Status", "Suspended")))
+    set_versioning(api, is_enabled=False)
     return _versioning_output(api, "suspended")
+
+
+def set_versioning(api: SnapshotApi, *, is_enabled: bool) -> None:
+    status = element("Status", "Enabled" if is_enabled else "Suspended")
+    api.setting("PUT", "versioning", document(_VERSIONING, status))
 
 
 def _read_versioning(api: SnapshotApi) -> str:

@@ -20,7 +20,7 @@ from sos.cli.target.profile import profile_flag
 from sos.cli.target.resolver import current_target
 from sos.cli.target.s3_port import RETRY
 from sos.host.shell import join_words
-from sos.tools.transfer.s3_client import S3Client
+from sos.tools.transfer.s3_client import RetryPolicy, S3Client
 from sos.tools.transfer.s3_replies import Reply, S3Refused
 from sos.tools.transfer.s3_settings import S3Settings
 
@@ -129,9 +129,9 @@ class SnapshotApi:
 
 
 @contextmanager
-def connect(settings: S3Settings, bucket: str) -> Iterator[SnapshotApi]:
+def connect(settings: S3Settings, bucket: str, retry: RetryPolicy = RETRY) -> Iterator[SnapshotApi]:
     with asyncio.Runner() as runner:
-        client = S3Client(settings, RETRY)
+        client = S3Client(settings, retry)
         try:
             yield SnapshotApi(runner, client, bucket)
         finally:

@@ -1,7 +1,7 @@
-"""Replaces outdated pods one at a time, each only when the cluster can do without it.
+"""`sos helm rollout`: replaces outdated pods, each only when the cluster can do without it.
 
 A StatefulSet's own rolling update ignores disruption budgets, other StatefulSets and missing
-replicas. This job keeps no state, so it can be restarted at any point.
+replicas.
 """
 
 import json
@@ -9,33 +9,33 @@ import ssl
 import time
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import dataclass
 from http import HTTPStatus
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
+from typing import Final
 
 import click
+from msgspec import Struct
 
-from sos.admin.client import send_request
 from sos.admin.messages import JsonObject
 from sos.base.errors import SosError
+from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.cli.operations.member import reasons_to_keep_running
 from sos.cli.operations.status import fetch
-from sos.cli.options import admins_option
-from sos.cluster.health.status_types import parse_status
-from sos.cluster.health.stop_check import reasons_not_to_stop
+from sos.cli.options import DIRECTORY, TRIMMED
+from sos.cli.target.flags import admins_option
 from sos.net.address import Address
+from sos.status.status_types import ClusterStatus, parse_status
 
-POLL_INTERVAL_S = 2
-RESPONSE_S_MAX = 10
-TEST_WRITES_S_MAX = 90  # A node waits up to a minute for disks that sleep.
+_POLL_INTERVAL_S: Final = 2
+_RESPONSE_S_MAX: Final = 10
 
 
 class NotYet(Exception):
     """No pod can be replaced now. The message gives the reason."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Pod:
+class Pod(Struct, frozen=True, kw_only=True):
     name: str
     uid: str
     member: str
@@ -98,7 +98,7 @@ class Kubernetes:
         path = f"/{group}/namespaces/{self._namespace}/{resource}"
         token = (self._account / "token").read_text()  # The kubelet renews the file.
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-        connection = HTTPSConnection(self._address, timeout=RESPONSE_S_MAX, context=self._tls)
+        connection = HTTPSConnection(self._address, timeout=_RESPONSE_S_MAX, context=self._tls)
         try:
             with closing(connection):
                 connection.request(method, path, json.dumps(body) if body else None, headers)
@@ -112,44 +112,28 @@ class Kubernetes:
 
 
 def require_may_stop(pod: Pod, admins: Sequence[Address]) -> None:
-    """Ask the first voter that serves, as `sos member may-stop` does. Raises: NotYet.
-
-    A voter of an older release cannot test the disks. Its status decides only if no other can.
-    """
+    """Ask the first voter that serves, as `sos member may-stop` does. Raises: NotYet."""
     reasons = ["no voter serves"]
-    is_allowed_by_status = False
     for admin in admins:
         try:
-            status = parse_status(fetch(admin, timeout_s=RESPONSE_S_MAX))
+            status = parse_status(fetch(admin, timeout_s=_RESPONSE_S_MAX))
+            if isinstance(status, ClusterStatus) and status.ready:
+                _require_level(status)
+                reasons = reasons_to_keep_running(admin, status, pod.member)
+                break
         except SosError as error:
             reasons.append(str(error))
-            continue
-        if not status.ready:
-            continue
-        answer = reasons_not_to_stop(status, pod.member) or ask_with_test_writes(pod, admin)
-        if answer is not None:
-            reasons = answer
-            break
-        is_allowed_by_status = True
-    else:
-        if is_allowed_by_status:
-            return
     if reasons:
         raise NotYet(f"{pod.name} must not stop: {'; '.join(reasons)}")
 
 
-def ask_with_test_writes(pod: Pod, admin: Address) -> list[str] | None:
-    """Return the node's reasons, or None if it knows no such route or no such member."""
-    # This job may run in the image of an older release, which has no name for the route.
-    path = f"/may-stop/{pod.member}"
-    try:
-        response = send_request(admin, "GET", path, timeout_s=TEST_WRITES_S_MAX)
-    except SosError as error:
-        return [str(error)]
-    if response.status == HTTPStatus.NOT_FOUND:
-        return None
-    reasons = response.field("reasons") if response.status == HTTPStatus.OK else None
-    return reasons if isinstance(reasons, list) else [f"{admin} answers HTTP {response.status}"]
+def _require_level(status: ClusterStatus) -> None:
+    """Raise NotYet if a new pod would not serve beside the others."""
+    if (status.level or 0) < LEVEL_TRUSTED_TIME:
+        raise NotYet(
+            f"pods are replaced one at a time only from feature level {LEVEL_TRUSTED_TIME}: run "
+            "`sos cluster raise-level` in a pod of 0.9.0, or delete all pods at once"
+        )
 
 
 def next_pod(pods: Sequence[Pod], admins: Sequence[Address]) -> Pod | None:
@@ -167,16 +151,36 @@ def next_pod(pods: Sequence[Pod], admins: Sequence[Address]) -> Pod | None:
     return outdated[-1]
 
 
-@click.command(help=__doc__)
+@click.command()
 @admins_option
-@click.option("--api", required=True)
-@click.option("--account", required=True, type=Path)
-@click.option("--revision", required=True)
-@click.option("--stateful-set", "sets", required=True, multiple=True)
-def main(
-    admins: Sequence[Address], api: str, account: Path, revision: str, sets: Sequence[str]
+@click.option("--api", metavar="URL", type=TRIMMED, required=True, help="The Kubernetes API.")
+@click.option(
+    "--service-account",
+    metavar="DIR",
+    type=DIRECTORY,
+    required=True,
+    help="The directory with the service account's token, namespace and ca.crt.",
+)
+@click.option(
+    "--revision", type=TRIMMED, required=True, help="The StatefulSets' annotation sos/revision."
+)
+@click.option(
+    "--stateful-set",
+    "sets",
+    metavar="NAME",
+    type=TRIMMED,
+    required=True,
+    multiple=True,
+    help="A StatefulSet of the release (repeatable).",
+)
+def rollout(
+    admins: Sequence[Address], api: str, service_account: str, revision: str, sets: Sequence[str]
 ) -> None:
-    kubernetes = Kubernetes(api, account)
+    """Replace outdated pods one at a time, when `sos member may-stop` allows it.
+
+    The command keeps no state, so it can be restarted at any point.
+    """
+    kubernetes = Kubernetes(api, Path(service_account))
     shown = ""
     while True:
         try:
@@ -192,8 +196,4 @@ def main(
         if message != shown:
             click.echo(message)
             shown = message
-        time.sleep(POLL_INTERVAL_S)
-
-
-if __name__ == "__main__":
-    main()
+        time.sleep(_POLL_INTERVAL_S)

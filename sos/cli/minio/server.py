@@ -1,5 +1,6 @@
 """The commands of `sos minio`. `server` accepts the command line of MinIO's server."""
 
+import os
 import sys
 from collections.abc import Callable
 from typing import Any, Final
@@ -13,6 +14,7 @@ from sos.cli.minio.volumes import (
     directories_argument,
     given_request,
 )
+from sos.cli.minio_variables import Variables, root_login
 from sos.cli.verbs import Verbs
 from sos.host.platform import require_linux
 lazy from sos.cli.minio.start import read_start
@@ -128,6 +130,15 @@ def plan(**given: Any) -> None:  # noqa: ANN401
         from sos.cli.minio.plan import show_plan
 
         raise SystemExit(show_plan(server, given))
+
+
+@minio.command("root-keys")
+def root_keys() -> None:
+    """Print the root user and the password that MinIO's variables give, one on each line.
+
+    `mc alias set` reads them in this form from its standard input.
+    """
+    click.echo("\n".join(root_login(Variables(os.environ))))
 
 
 @minio.command()

@@ -19,7 +19,6 @@ from rich.table import Table
 
 from sos.admin.client import (
     RESPONSE_S_MAX,
-    AdminRefused,
     AdminUnreachable,
     attempt,
     decode,
@@ -29,7 +28,6 @@ from sos.admin.client import (
 )
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import JsonObject
-from sos.admin.operations.codes import Code
 from sos.admin.operations.members import CHANGE_MEMBERS, MemberProgress
 from sos.admin.operations.public import MAY_STOP_PATH, NAME_SEGMENT
 from sos.base.disk_health import write_check_s_max
@@ -49,7 +47,7 @@ from sos.cli.target.directories import default_directory
 from sos.cli.target.flags import admin_option
 from sos.cli.verbs import Verbs
 from sos.net.address import Address
-from sos.status.status_types import MemberStatus, UnformedStatus, parse_status
+from sos.status.status_types import ClusterStatus, MemberStatus, UnformedStatus, parse_status
 from sos.status.stop_check import reasons_not_to_stop
 from sos.status.terms import ROLES_NEED_UPGRADE
 
@@ -160,11 +158,9 @@ def may_stop(admin: Address, data: str | None, as_json: bool, name: str) -> None
     disks, which wakes them. The command therefore needs a key or the admin token.
     """
     status = parse_status(fetch(admin))
-    reasons = reasons_not_to_stop(status, name)
+    reasons = reasons_to_keep_running(admin, status, name)
     if not reasons and all(row.name != name for row in status.members):
         fail(f"no member is named {name!r}: `sos member list` shows the names", 2)
-    may_sleep = any(row.may_sleep for row in status.members)
-    reasons = reasons or _reasons_after_test_writes(admin, name, may_sleep=may_sleep)
     if as_json:
         click.echo(json.dumps({"may_stop": not reasons, "reasons": reasons}, indent=2))
     else:
@@ -173,19 +169,18 @@ def may_stop(admin: Address, data: str | None, as_json: bool, name: str) -> None
         raise SystemExit(1)
 
 
-def _reasons_after_test_writes(admin: Address, name: str, *, may_sleep: bool) -> list[str]:
-    """Raises: AdminUnreachable, AdminRefused."""
-    try:
-        answer = _request_test_writes(admin, name, may_sleep=may_sleep)
-    except AdminRefused as error:
-        if error.code != Code.UNKNOWN_OPERATION:
-            raise
-        click.echo(
-            f"the node at {admin} runs an older release, which cannot test the disks: this answer "
-            "rests on its status alone; ask an upgraded node if there is one",
-            err=True,
-        )
-        return []
+def reasons_to_keep_running(
+    admin: Address, status: ClusterStatus | UnformedStatus, name: str
+) -> list[str]:
+    """Return why ``name`` must not stop, by the node's ``status`` and else by test writes.
+
+    Raises: AdminUnreachable, AdminRefused.
+    """
+    reasons = reasons_not_to_stop(status, name)
+    if reasons or all(row.name != name for row in status.members):
+        return reasons
+    may_sleep = any(row.may_sleep for row in status.members)
+    answer = _request_test_writes(admin, name, may_sleep=may_sleep)
     return [for_terminal(reason) for reason in decode(answer.get("reasons"), list[str])]
 
 

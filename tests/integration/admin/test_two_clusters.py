@@ -21,6 +21,7 @@ from tests.support.cluster import shell
 from tests.support.cluster.audited import ADMIN_OPERATIONS
 from tests.support.cluster.command_cases import (
     CHANGES,
+    JOBS,
     OF_ANY_STORE,
     READS,
     REJECTED,
@@ -279,9 +280,9 @@ class Case:
 def test_every_command_is_classified():
     with_cluster = {resolve(line)[0] for line in READS + CHANGES}
     commands = dict(all_commands())
-    assert commands.keys() == with_cluster | OF_ANY_STORE | WITHOUT_CLUSTER
+    assert commands.keys() == with_cluster | JOBS | OF_ANY_STORE | WITHOUT_CLUSTER
     with_profile = {name for name, command in commands.items() if "--profile" in flags_of(command)}
-    assert with_profile == with_cluster | OF_ANY_STORE
+    assert with_profile == with_cluster | JOBS | OF_ANY_STORE
 
 
 def test_every_dry_run_is_a_read():

@@ -12,8 +12,8 @@ from sos.admin.client import send_request
 from sos.admin.endpoint import AdminEndpoint
 from sos.base.limits import DRAIN_S_MAX
 from sos.base.names.node_id import name_of
+from sos.cli.helm.rollout import NotYet, Pod, require_may_stop
 from tests.support.cluster.drives import WAIT_S, Machine, write
-from tests.support.cluster.helm import job_script
 from tests.support.cluster.nodes import ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import get_settled, make_bucket, put_ok, until
 from tests.support.cluster.operator import run, s3_client
@@ -91,11 +91,10 @@ def may_stop(asked, member):
 
 def rollout_refusal(asked, member):
     """Return why the chart's job would not replace ``member``, given the voters to ask."""
-    job = job_script("rollout.py")
-    pod = job["Pod"](name="pod", uid="", member=member.name, is_outdated=True, is_ready=True)
+    pod = Pod(name="pod", uid="", member=member.name, is_outdated=True, is_ready=True)
     try:
-        job["require_may_stop"](pod, [endpoint_of(node) for node in asked])
-    except job["NotYet"] as reason:
+        require_may_stop(pod, [endpoint_of(node) for node in asked])
+    except NotYet as reason:
         return str(reason)
     return ""
 

@@ -126,7 +126,7 @@ def test_provisioning_can_be_repeated_and_follows_the_values(kubelet):
     assert error_code(renewed.put_object, **photo) == "AccessDenied"
     assert renewed.get_object(**photo)["Body"].read() == b""
     assert json.loads(root.get_bucket_policy(Bucket="photos")["Policy"])["Statement"] == [own]
-    assert done.stderr.startswith("Error: user reader: ")
+    assert done.stderr.startswith("sos: user reader: ")
     assert "misspelt" in done.stderr
     assert reader.list_objects_v2(Bucket="ledger")["KeyCount"] == 0
 
@@ -144,7 +144,7 @@ def test_only_unlisted_users_that_the_chart_created_are_disabled(kubelet):
     def operator(*words):
         job = copy.deepcopy(find(kubelet.resources, "Job"))
         (container,) = job["spec"]["template"]["spec"]["containers"]
-        container |= {"command": ["python", "-m", "sos"], "args": [*words, container["args"][-1]]}
+        container["args"] = [*words, container["args"][-1]]
         done = kubelet.run(job)
         assert done.returncode == 0, done.stderr
 

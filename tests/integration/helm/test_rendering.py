@@ -10,6 +10,7 @@ import yaml
 import sos
 from tests.support.cluster.helm import CHART, expand, find, helm, program, render
 from tests.support.cluster.nodes import REPOSITORY
+from tests.support.cluster.releases import RELEASE_0_9_0
 
 ODD_TEXT = "$(SOS_ROOT_SECRET_KEY) $$ `id` '\" {{ .Values }}\n- a: é"
 INGRESS = {
@@ -68,6 +69,12 @@ def test_resources_match_the_kubernetes_schemas(resources, tmp_path):
 def test_default_image_has_this_version(resources):
     (container,) = find(resources, "StatefulSet", "sos")["spec"]["template"]["spec"]["containers"]
     assert container["image"].endswith(f":{sos.__version__}")
+
+
+def test_chart_accepts_the_values_of_the_last_release():
+    """`helm upgrade --reuse-values` passes them all."""
+    command = ["git", "show", f"{RELEASE_0_9_0}:deploy/helm/sos/values.yaml"]
+    assert render(yaml.safe_load(subprocess.check_output(command, cwd=REPOSITORY)))
 
 
 def test_documented_values_render():
@@ -162,6 +169,8 @@ def test_two_subcharts_of_a_long_release_have_distinct_short_names(tmp_path):
         ({"mode": "distributed"}, "mode contradicts replicas"),
         ({"blobReplicas": 3}, "greater than the number of nodes"),
         ({"replicas": 3, "blobReplicas": 1}, "causes downtime"),
+        ({"image": {"tag": "0.9.0"}}, "older than this chart"),
+        ({"image": {"tag": "v0.8.0-vault"}}, "older than this chart"),
         ({"rootPassword": "short"}, "at least 8"),
         ({"buckets": [{"name": "logs", "purge": True}]}, "purge"),
         ({"users": [{"accessKey": "app"}]}, "secretKey"),

@@ -6,11 +6,12 @@ import subprocess
 
 import pytest
 
+from sos import __version__
 from tests.support.cluster.control_plane import ControlPlane
 from tests.support.cluster.helm import CHART, Kubelet, find, helm, render
 from tests.support.cluster.nodes import REPOSITORY, Cluster, free_ports
 from tests.support.cluster.operator import s3_client
-from tests.support.cluster.releases import RELEASE_0_6_0
+from tests.support.cluster.releases import RELEASE_0_9_0
 from tests.support.s3.minio import outcome
 
 pytestmark = [
@@ -30,7 +31,7 @@ def plane(tmp_path_factory):
 @pytest.fixture(scope="module")
 def released_chart(tmp_path_factory):
     path = tmp_path_factory.mktemp("released") / "sos.tgz"
-    tree = f"{RELEASE_0_6_0}:deploy/helm"
+    tree = f"{RELEASE_0_9_0}:deploy/helm"
     subprocess.run(["git", "archive", "--output", path, tree, "sos"], cwd=REPOSITORY, check=True)
     return path
 
@@ -91,60 +92,27 @@ def test_rollback_is_refused_until_the_nodes_are_removed(plane):
     assert release.sizes() == []
 
 
-def test_nodes_outlive_a_rollback_to_the_released_chart(plane, released_chart):
-    release = Release(plane, "kept")
-    release.upgrade(0, released_chart)
-    release.upgrade(3)
-
-    release.helm("rollback", "1")
-    assert release.sizes() == [3, 3]
-
-    release.upgrade(0, error="sos member remove")
-    release.upgrade(3)
-    release.upgrade(0, shrinks=True)
-    assert release.sizes() == [3]
-    release.upgrade(1)
-    release.helm("uninstall")
-    assert release.sizes() == []
-
-
-def test_new_password_and_more_replicas_keep_the_way_back(plane, released_chart):
+def test_rollback_to_the_released_chart_runs_its_scripts_in_its_image(plane, released_chart):
     release = Release(plane, "changed")
+
+    def images():
+        pods = [
+            job["spec"]["template"]["spec"] for job in release.resources("Job", "apis/batch/v1")
+        ]
+        return [pod["containers"][0]["image"].rpartition(":")[2] for pod in pods]
+
     release.upgrade(1, released_chart, blobReplicas=2, users=app("old-password"))
     release.upgrade(1, blobReplicas=3, users=app("new-password"))
+    assert images() == [__version__] * 2
+
     release.helm("rollback", "1")
+    assert images() == ["0.9.0"] * 2
+    assert "rollout.py" in find(release.resources("ConfigMap"), "ConfigMap", ".*-rollout")["data"]
+    assert "provision.py" in find(release.resources("Secret"), "Secret", ".*-provision")["data"]
 
-
-@pytest.mark.parametrize("name", ["at-once", "later"])
-def test_growth_prunes_the_revisions_that_would_undo_it(plane, released_chart, name):
-    release = Release(plane, name)
-    release.upgrade(1, released_chart)
-    if name == "later":
-        release.upgrade(3, keepUnguardedRevisions=True)
-        release.helm("status", "--revision=1")
-    assert "removed from Helm's history" in release.upgrade(3).stdout
-
-    release.helm("rollback", "1", error="no 1 version")
-    assert release.sizes() == [3, 3]
-    release.helm("uninstall")
-    assert release.sizes() == []
-
-
-@pytest.mark.parametrize("flag", ["--wait", "--rollback-on-failure"])
-def test_failed_growth_from_the_released_chart_keeps_its_nodes(plane, released_chart, flag):
-    release = Release(plane, f"old{flag}")
-    release.upgrade(1, released_chart)
-    secrets = [one["data"] for one in release.resources("Secret")]
-    release.fail_to_grow(3, flag)
-    assert release.sizes() == [3, 3]
-
-    release.helm("rollback", error="no 1 version")
-    release.upgrade(3)
-    assert release.sizes() == [3, 3]
-    kept = [one["data"] for one in release.resources("Secret")]
-    assert [data for data in kept if "provision.py" not in data] == secrets
-    release.helm("uninstall")
-    assert release.sizes() == []
+    release.upgrade(2)
+    release.helm("rollback", "1", error="holds-data")
+    assert release.sizes() == [3, 2]
 
 
 @pytest.mark.parametrize("flag", ["--cleanup-on-fail", "--rollback-on-failure"])

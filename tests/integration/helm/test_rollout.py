@@ -4,12 +4,11 @@ import os
 
 import pytest
 
-from tests.support.cluster.helm import Kubelet, find, job_script, render
+from sos.cli.helm.rollout import NotYet, Pod, next_pod
+from tests.support.cluster.helm import Kubelet, find, render
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import refusal, run, run_json, s3_client
 
-ROLLOUT = job_script("rollout.py")
-NotYet, Pod, next_pod = ROLLOUT["NotYet"], ROLLOUT["Pod"], ROLLOUT["next_pod"]
 MEMBERS = ("voter-0", "voter-1", "voter-2", "storage-0")
 VALUES = {
     "replicas": 3,

@@ -12,8 +12,9 @@ WITHOUT_CLUSTER = {
     *("serve", "demo", "minio server", "config check"),  # They configure a node.
     *("recover", "rejoin", "verify"),  # They open a stopped node's directory.
     *("minio plan", "minio cleanup"),  # Only their drives select the store.
-    *("completion", "help", "version"),
+    *("completion", "help", "version", "minio root-keys"),
 }
+JOBS = {"helm provision", "helm rollout"}  # tests/integration/helm runs them as the chart does.
 OF_ANY_STORE = {"backup list", "backup prune", "backup verify", "bench", "prove"}
 
 _HOLDERS = ("user", "group", "role")

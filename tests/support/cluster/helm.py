@@ -4,7 +4,6 @@ import base64
 import json
 import os
 import re
-import runpy
 import subprocess
 import sys
 import tempfile
@@ -54,11 +53,6 @@ def find(resources, kind, pattern=".*"):
         if one["kind"] == kind and re.fullmatch(pattern, one["metadata"]["name"])
     )
     return found
-
-
-def job_script(name):
-    """Return the globals of one of the chart's scripts."""
-    return runpy.run_path(str(CHART / "files" / name))
 
 
 def expand(text, variables):
@@ -146,10 +140,9 @@ class Kubelet:
                     variables[variable["name"]] = data[key]
                 case _:
                     variables[variable["name"]] = resolve(variable["value"])
-        python, *words = *container.get("command", ("python", "-m", "sos")), *container["args"]
-        assert python == "python"
+        assert "command" not in container
         return {
-            "args": [sys.executable, *map(resolve, words)],
+            "args": [sys.executable, "-m", "sos", *map(resolve, container["args"])],
             "env": {"PYTHONPATH": str(REPOSITORY), "HOME": replacements["/tmp"], **variables},
         }
 
@@ -175,6 +168,4 @@ class Kubelet:
                 return {item["path"]: self.secret(name)[item["key"]] for item in items}
             case {"secret": {"secretName": name}}:
                 return self.secret(name)
-            case {"configMap": {"name": name}}:
-                return find(self.resources, "ConfigMap", name)["data"]
         return {}

@@ -50,6 +50,7 @@ LAST_WINS = {
     "cluster rotate-key": "--new-key-file",
     "demo": "--nodes --s3-port --admin-port",
     "disk retire": "--erasure",
+    "helm": "--values --s3-url --revision --latest-revision --user-tag --api --service-account",
     "import": "--parallel --version-map",
     "issuer": "--token-file --client-id --client-secret-file --display-name",
     "member add": "--role",

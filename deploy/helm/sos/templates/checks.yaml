@@ -2,6 +2,9 @@
 {{- $nodes := int (include "sos.nodeCount" .) }}
 {{- $voters := int .Values.replicas }}
 {{- with .Values }}
+{{- if regexMatch "^v?0[.][6-9][.]0($|[^0-9])" (toString .image.tag) }}
+{{- fail (printf "image.tag %s is older than this chart, whose jobs need an image of %s: change the tag, or use `helm rollback`" .image.tag $.Chart.AppVersion) }}
+{{- end }}
 {{- if and .mode (ne .mode (ternary "standalone" "distributed" (eq $nodes 1))) }}
 {{- fail "mode contradicts replicas: standalone needs 1, and distributed needs 3, 5 or 7" }}
 {{- end }}

@@ -23,11 +23,6 @@ metadata:
     helm.sh/hook: pre-upgrade
     meta.helm.sh/release-name: {{ quote .Release.Name }}
     meta.helm.sh/release-namespace: {{ quote .Release.Namespace }}
-    {{- else if eq $role "voter" }}
-    sos/guarded-since: {{ include "sos.guardedSince" . | quote }}
-    {{- else if include "sos.unguardedRevisions" . }}
-    sos/unguarded-replicas: {{ include "sos.unguardedReplicas" . | quote }}
-    helm.sh/resource-policy: keep  # See rollback.yaml.
     {{- end }}
 spec:
   serviceName: {{ include "sos.fullname" . }}-nodes

@@ -5,7 +5,6 @@ kind: Secret
 metadata:
   {{- include "sos.metadata" (list . "-provision") | nindent 2 }}
 data:
-  provision.py: {{ .Files.Get "files/provision.py" | b64enc }}
   values.json: {{ pick .Values "buckets" "policies" "users" "disableUnlistedUsers" "blobReplicas" "region" "minioMode" | toJson | b64enc }}
 ---
 # This is no hook. Under --wait, a hook would wait for an application that waits for its bucket.
@@ -22,12 +21,13 @@ spec:
         - name: provision
           {{- include "sos.container" . | nindent 10 }}
             - {name: job, mountPath: /etc/sos/job, readOnly: true}
-          command: [python, /etc/sos/job/provision.py]
           args:
+            - helm
+            - provision
             - --values=/etc/sos/job/values.json
             - --revision={{ .Release.Revision }}
             - --user-tag=helm/{{ .Release.Namespace }}/{{ include "sos.fullname" . }}
-            - --endpoint={{ include "sos.endpoint" . }}
+            - --s3-url={{ include "sos.endpoint" . }}
             {{- include "sos.adminArguments" . | indent 12 }}
           env:
             {{- include "sos.rootVariables" . | nindent 12 }}

@@ -56,33 +56,17 @@ metadata:
 data:
   revision: {{ quote .Release.Revision }}
 
-{{- range include "sos.prunedRevisions" . | splitList " " | compact }}
----
-# A stored revision cannot get a hook. This Secret replaces Helm's record of it, and is then deleted.
-# That is the last step before the growth, because Helm runs no hook after a failed upgrade.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ . }}
-  namespace: {{ quote $.Release.Namespace }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "1"
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-{{- end }}
-
 {{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (print (include "sos.fullname" .) "-storage") }}
-{{- if ternary (include "sos.unguardedRevisions" .) $live (gt $count 0) }}
+{{- if and $live (eq $count 0) }}
 ---
-# Helm keeps the storage nodes while a revision lacks the hook above, and does not know those of a
-# failed upgrade. After an uninstallation or a confirmed shrink to zero, this empty StatefulSet
-# replaces them, and is then deleted.
+# Helm does not know the storage nodes of a failed upgrade. After a confirmed shrink to zero, this
+# empty StatefulSet replaces them, and is then deleted.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "sos.metadata" (list . "-storage") | nindent 2 }}
   annotations:
-    helm.sh/hook: {{ ternary "post-delete" "post-upgrade" (gt $count 0) }}
+    helm.sh/hook: post-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   replicas: 0

@@ -30,14 +30,6 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $fullname }}
 subjects:
   - {kind: ServiceAccount, name: {{ $fullname }}-rollout, namespace: {{ quote .Release.Namespace }}}
 ---
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  {{- include "sos.metadata" (list . "-rollout") | nindent 2 }}
-data:
-  rollout.py: |
-    {{- .Files.Get "files/rollout.py" | nindent 4 }}
----
 # This is no hook, because a resync can take longer than Helm waits for one.
 apiVersion: batch/v1
 kind: Job
@@ -46,16 +38,15 @@ metadata:
 spec:
   template:
     {{- include "sos.jobPod" . | nindent 4 }}
-        - {name: job, configMap: {name: {{ $fullname }}-rollout}}
       serviceAccountName: {{ $fullname }}-rollout
       containers:
         - name: rollout
           {{- include "sos.container" . | nindent 10 }}
-            - {name: job, mountPath: /etc/sos/job, readOnly: true}
-          command: [python, /etc/sos/job/rollout.py]
           args:
+            - helm
+            - rollout
             - --api=https://$(KUBERNETES_SERVICE_HOST):$(KUBERNETES_SERVICE_PORT)
-            - --account=/var/run/secrets/kubernetes.io/serviceaccount
+            - --service-account=/var/run/secrets/kubernetes.io/serviceaccount
             - --revision={{ include "sos.revision" . }}
             {{- range $sets }}
             - --stateful-set={{ . }}

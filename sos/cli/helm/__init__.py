@@ -1,0 +1,1 @@
+"""`sos helm`: the commands that the Helm chart's jobs run."""
