@@ -29,9 +29,6 @@ validation:
   unrecognized_links: warn
   anchors: warn
 
-hooks:
-  - scripts/_site_redirects.py
-
 # The menu shows each page's own title.
 nav:
   - Start:

@@ -15,6 +15,7 @@ _MINIO_SECRETS = ("ROOT_USER", "ROOT_PASSWORD", "ACCESS_KEY", "SECRET_KEY", "KMS
 OTHER_VARIABLES = {
     "SOS_CONFIG": "The TOML file, as with `--config`.",
     "SOS_ADMIN_CA": "The PEM certificates that commands trust on the admin port.",
+    "LATEST_REVISION": "Set by the Helm chart, for `sos helm provision`.",
     "SOS_CONFIRM": "`off` skips the [optional questions](command-line.md#confirmation).",
     "SOS_BACKUP_PASSPHRASE SOS_BACKUP_PASSPHRASE_FILE": (
         "The passphrase of [backups](../operating/backup.md), or a file that holds it."

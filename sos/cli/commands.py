@@ -11,7 +11,7 @@ from sos import __version__
 from sos.base.errors import ConfigProblems, CredentialMissing, SosError, StartRefused
 from sos.base.reporting.priorities import write_error
 from sos.cli.completion.scripts import SCRIPTS
-from sos.cli.verbs import Verbs
+from sos.cli.verbs import Verbs, similar_word
 from sos.host.imports import preload
 from sos.host.terminal import use_utf8_output
 lazy from sos.cli.completion.request import answer
@@ -194,10 +194,11 @@ def run() -> None:
     """Run the command line. An error gives one line on stderr and a nonzero exit code."""
     use_utf8_output()
     try:
-        # Click itself answers its own scripts, which users have saved from earlier releases.
         if (shell := os.environ.get("_SOS_COMPLETE", "")) in SCRIPTS:
             click.echo(answer(sos, shell), nl=False)
             raise SystemExit(0)
+        if shell:  # Click would answer its own scripts, which do not quote what they insert.
+            raise click.UsageError("the completion script is outdated: see `sos help completion`")
         # Click would expand wildcards and variables on Windows, even in keys and secrets.
         code = sos.main(standalone_mode=False, windows_expand_args=False, prog_name="sos")
         raise SystemExit(code if isinstance(code, int) else 0)
@@ -234,4 +235,7 @@ def _describe_error(error: click.ClickException) -> str:
     flag = error.option_name if isinstance(error, click.NoSuchOption) else ""
     if flag in _MINIO_FLAGS and error.ctx.command.name == "serve":
         text = f"{flag} is MinIO's flag: give {_MINIO_FLAGS[flag]}, or run `sos minio server`"
+    own = [param.opts[0][2:] for param in error.ctx.command.params if param.opts[0][:2] == "--"]
+    if word := similar_word(flag.removeprefix("--"), own):
+        text = f"No such option {flag!r}. Did you mean '--{word}'?"
     return f"{text} (see `{error.ctx.command_path} --help`)"

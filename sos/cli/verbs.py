@@ -1,8 +1,8 @@
-"""The verbs of the command line: one for each meaning, hidden aliases, and hints for guesses."""
+"""The verbs of the command line: one for each meaning, and hints for guesses."""
 
 import sys
+from collections.abc import Collection
 from difflib import get_close_matches
-from functools import partial
 from typing import Final
 
 import click
@@ -11,27 +11,6 @@ from click.exceptions import NoSuchCommand
 from sos.cli.empty_values import refuse_empty_values
 from sos.cli.options import ConnectionOption
 
-# The released words that the help no longer shows, and their present spellings.
-RELEASED: Final = {
-    "bucket": {"info": "show"},
-    "changes": {"status": "show"},
-    "encryption": {"status": "show"},
-    "group": {"add": "add-user", "remove": "remove-user", "put-policy": "set-policy"},
-    "issuer": {"add": "create", "remove": "delete", "update": "set"},
-    "key": {"revoke": "delete"},
-    "lifecycle": {"status": "show"},
-    "master-key": {"status": "show"},
-    "mirror": {"add": "create", "remove": "delete"},
-    "policy": {"update": "set"},
-    "role": {"update": "set", "put-policy": "set-policy"},
-    "user": {"put-policy": "set-policy"},
-    "webhook": {"add": "create", "remove": "delete"},
-    # These commands have no subcommands, so the word is a flag or a choice.
-    "erasure": {"on": "enable", "off": "disable"},
-    "history": {"off": "disable"},
-    "quota": {"clear": "disable"},
-    "schedule": {"off": "disable"},
-}
 # Words with a similar meaning. For a guess, the hint is the first one that the group has.
 _SIMILAR: Final = (
     ("create", "add", "new", "make", "mb", "register", "take"),
@@ -39,17 +18,20 @@ _SIMILAR: Final = (
     ("show", "list", "status", "info", "get", "describe", "inspect", "stat"),
     ("list", "show", "ls"),
     ("set", "limit", "update", "edit", "modify", "put"),
+    ("set-policy", "put-policy"),
     ("enable", "resume", "on", "start"),
     ("disable", "pause", "off", "stop", "suspend", "clear"),
     ("rollback", "restore", "revert", "undo", "recover"),
     ("fork", "clone", "copy"),
     ("expiry", "lifecycle", "expire", "expiration", "ilm", "ttl"),
 )
-# Guesses whose command is in another group.
+# Guesses whose command is in another group, or for which a similar word would mislead.
 _ELSEWHERE: Final = {
     "backup restore": "restore",
     "bucket restore": "snapshot rollback",
     "bucket rollback": "snapshot rollback",
+    "group add": "group add-user",
+    "group remove": "group remove-user",
     "lifecycle add": "bucket expiry set",
     "lifecycle create": "bucket expiry set",
     "lifecycle delete": "bucket expiry delete",
@@ -84,8 +66,10 @@ _FOR_S3_CLIENT: Final = {
 _COMMON_FLAGS: Final = ("--json", "--yes")
 
 
-def _present_spelling(command: click.Command, word: str) -> str:
-    return RELEASED.get(command.name or "", {}).get(word.lower(), word)
+def similar_word(guess: str, known: Collection[str]) -> str | None:
+    """Return the first of the ``known`` words that means about the same as ``guess``."""
+    similar = (word for words in _SIMILAR if guess in words for word in words)
+    return next((word for word in similar if word in known), None)
 
 
 def _pointer(guess: str) -> str:
@@ -107,19 +91,14 @@ def _arrange_help(command: click.Command) -> None:
 
 
 class Verbs(click.Group):
-    """The class of every group. It accepts released verbs, and arranges its commands' help.
+    """The class of every group. It arranges its commands' help.
 
     A guess gets a hint, and is never run. The group's commands refuse empty values.
     """
 
     group_class = type
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        return super().get_command(ctx, _present_spelling(self, cmd_name))
-
     def add_command(self, cmd: click.Command, name: str | None = None) -> None:
-        if not isinstance(cmd, click.Group):
-            cmd.context_settings["token_normalize_func"] = partial(_present_spelling, cmd)
         _arrange_help(cmd)
         refuse_empty_values(cmd)
         super().add_command(cmd, name)
@@ -139,8 +118,9 @@ class Verbs(click.Group):
         if pointer := _pointer(f"{self.name} {guess}"):
             return pointer
         names = self.list_commands(ctx)
-        similar = [word for words in _SIMILAR if guess in words for word in words if word in names]
+        if word := similar_word(guess, names):
+            return f" Did you mean {word!r}?"
         # A looser match would offer another action, such as create for rotate.
-        if found := similar or get_close_matches(guess, names, cutoff=0.75):
+        if found := get_close_matches(guess, names, cutoff=0.75):
             return f" Did you mean {found[0]!r}?"
         return f" The commands are: {', '.join(names)}" if ctx.parent else ""

@@ -4,9 +4,7 @@ import socket
 from pathlib import Path
 
 import pytest
-from click.shell_completion import get_completion_class
 
-from sos.cli.commands import sos
 from tests.support.cluster.mirrors import two_sites
 from tests.support.cluster.nodes import ROOT_SECRET_KEY
 from tests.support.cluster.objects import until
@@ -101,17 +99,6 @@ def test_a_name_with_shell_syntax_stays_text(node, tmp_path, shell):
             if quote := {"~": "'", "'": "'", '"': '"'}.get(name[0]):
                 assert terminal.enter(f"group detach g{number} {quote}\t")[3:] == [name]
     assert not (tmp_path / "ran").exists()
-
-
-@pytest.mark.parametrize("shell", SHELLS)
-def test_a_script_saved_from_0_8_0_works_and_gets_no_names(node, tmp_path, shell):
-    """That release printed Click's script, which does not quote what it inserts."""
-    (tmp_path / "saved").write_text(
-        get_completion_class(shell)(sos, {}, "sos", "_SOS_COMPLETE").source()
-    )
-    with interactive(shell, tmp_path, "source ~/saved", SOS_DATA=node.data) as terminal:
-        completes_commands_flags_choices_and_paths(terminal, tmp_path)
-        assert terminal.enter("group show a1\t") == ["group", "show", "a1"]
 
 
 def write_profile(home, node, program):

@@ -28,11 +28,7 @@ class Names(enum.Enum):
 
 
 class NamesRequest(CompletionItem[str]):
-    """Stands for the names that ``request`` fetches.
-
-    Click's own scripts, which users may have saved, insert names without quoting them. Those
-    scripts ignore an item of this type.
-    """
+    """Stands for the names that ``request`` fetches."""
 
     def __init__(self, names: Names, context: click.Context, parameter: click.Parameter) -> None:
         super().__init__("-", type="names")

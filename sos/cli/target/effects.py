@@ -66,7 +66,7 @@ def effect_of(context: click.Context) -> Effect:
 
 
 def command_name(context: click.Context) -> str:
-    """Return the words after `sos` in today's spelling, also if the user typed a released one."""
+    """Return the words after `sos` that name the command."""
     if context.parent is None:
         return ""
     return f"{command_name(context.parent)} {context.command.name}".lstrip()

@@ -18,6 +18,7 @@ from sos.cli.node_options import NodeCommand
 from sos.cli.repetition import OneValueOption
 from sos.cli.target.flags import admin_option_of
 from sos.config.parsers import BUCKET_LIST
+from tests.support.cluster import shell
 from tests.support.cluster.command_cases import find, visible
 from tests.support.cluster.nodes import REPOSITORY
 
@@ -264,9 +265,18 @@ def test_the_manual_lists_every_flag_that_refuses_a_second_value():
 
 
 def test_completion_continues_after_a_conflict():
-    words = "sos user create --access read --access write --no-k"
-    variables = {"_SOS_COMPLETE": "bash_complete", "COMP_WORDS": words, "COMP_CWORD": "7"}
-    assert "--no-key" in CliRunner().invoke(sos, env=variables, prog_name="sos").stdout
+    variables = {
+        "_SOS_COMPLETE": "zsh",
+        "_SOS_BEFORE": "sos user create --access read --access write --no-k",
+    }
+    assert "--no-key" in shell.run("", default_port=0, **variables).out
+
+
+def test_a_script_of_click_gets_advice_and_no_completion():
+    variables = {"_SOS_COMPLETE": "bash_complete", "COMP_WORDS": "sos st", "COMP_CWORD": "1"}
+    done = shell.run("", default_port=0, **variables)
+    assert (done.code, done.out) == (2, "")
+    assert "sos help completion" in done.err
 
 
 def test_an_import_that_deletes_refuses_two_sources():

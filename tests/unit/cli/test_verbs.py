@@ -1,36 +1,51 @@
-"""The help has one verb for each meaning, and every released spelling still works."""
+"""The help has one verb for each meaning, and every other word gets a hint."""
 
 import re
 
 import click
 import pytest
 
-from sos.cli.verbs import RELEASED, Verbs
+from sos.cli.verbs import Verbs
 from tests.support.cluster import shell
-from tests.support.cluster.command_cases import find, visible
+from tests.support.cluster.command_cases import visible
 from tests.support.cluster.nodes import REPOSITORY
 
-PINNED = REPOSITORY / "tests/support/release/interface/pinned/commands.txt"
 SYNONYMS = {"add", "remove", "revoke", "rm", "info", "status", "get", "ls", "update", "on", "off"}
 # A node or a disk exists before it is added, and after it is removed.
 EXCEPTIONS = {"status", "member add", "member remove", "disk add", "disk remove"}
+REMOVED = {
+    "bucket info": "show",
+    "bucket changes status": "show",
+    "encryption status": "show",
+    "group add": "add-user",
+    "group remove": "remove-user",
+    "group put-policy": "set-policy",
+    "issuer add": "create",
+    "issuer remove": "delete",
+    "issuer update": "set",
+    "key revoke": "delete",
+    "lifecycle status": "show",
+    "master-key status": "show",
+    "mirror add": "create",
+    "mirror remove": "delete",
+    "policy update": "set",
+    "role update": "set",
+    "role put-policy": "set-policy",
+    "user key revoke": "delete",
+    "user put-policy": "set-policy",
+    "webhook add": "create",
+    "webhook remove": "delete",
+    "bucket history photos --off": "--disable",
+    "bucket quota photos --clear": "--disable",
+    "snapshot schedule photos --off": "--disable",
+}
 
 
-def test_every_released_command_accepts_its_released_flags():
-    facts = PINNED.read_text()
-    names = re.findall(r"(?m)^command sos((?: [a-z][\w-]*)+)", facts)
-    assert len(names) > 130
-    for name in names:
-        command = find(name)
-        parser = command.make_parser(click.Context(command, **command.context_settings))
-        for flag in re.findall(rf"(?m)^flag sos{name} (--\S+(?: VALUE)?)$", facts):
-            parser.parse_args(flag.split())
-
-
-@pytest.mark.parametrize(("word", "meaning"), [("on", "enable"), ("OFF", "disable")])
-def test_a_released_choice_keeps_its_meaning(word, meaning):
-    context = find("bucket erasure").make_context("erasure", ["photos", word])
-    assert context.params["setting"] == meaning
+@pytest.mark.parametrize(("line", "word"), REMOVED.items())
+def test_a_former_spelling_gets_a_hint(line, word):
+    done = shell.run(line, default_port=0)
+    assert (done.code, done.out) == (2, "")
+    assert re.search(rf"Did you mean ('|`sos group ){word}['`]\?", done.err), done.err
 
 
 def test_the_help_shows_no_synonym():
@@ -43,9 +58,8 @@ def test_the_help_shows_no_synonym():
             assert isinstance(command, Verbs), path
 
 
-def test_no_message_or_page_advises_a_hidden_spelling():
-    hidden = "|".join(f"{noun} {verb}" for noun, verbs in RELEASED.items() for verb in verbs)
-    spelling = re.compile(rf"sos (?:bucket )?(?:{hidden})(?![\w-])")
+def test_no_message_or_page_advises_a_former_spelling():
+    spelling = re.compile(rf"sos (?:{'|'.join(REMOVED)})(?![\w-])")
     kinds = ("sos/**/*.py", "sos/**/*.js", "docs/guides/*.md", "docs/operating/*.md")
     files = [file for kind in kinds for file in REPOSITORY.glob(kind)]
     assert [(file, found) for file in files for found in spelling.findall(file.read_text())] == []
@@ -61,6 +75,7 @@ def test_no_message_or_page_advises_a_hidden_spelling():
         ("mirror status", "mean 'list'?"),
         ("encryption off", "mean 'disable'?"),
         ("bucket versioning suspend", "mean 'disable'?"),
+        ("bucket erasure photos off", "'enable', 'disable'"),
         ("bucket lifecycle", "mean 'expiry'?"),
         ("lifecycle set", "mean `sos bucket expiry set`?"),
         ("backup restore", "mean `sos restore`?"),

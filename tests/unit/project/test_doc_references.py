@@ -1,7 +1,6 @@
 """The pages and headings that code, alerts and `sos doctor` refer to exist."""
 
 import re
-import runpy
 from pathlib import Path
 
 import pytest
@@ -55,39 +54,6 @@ def test_alerts_and_findings_name_exactly_the_runbooks_that_exist():
     assert [alert for alert, named in of_alerts.items() if len(named) != 1] == []
     named = {one for (one,) in of_alerts.values()} | {runbook.location for runbook in Runbook}
     assert named == {f"{_RUNBOOKS}#{anchor}" for anchor in _anchors(_RUNBOOKS, marks="###")}
-
-
-@pytest.fixture
-def redirects():
-    assert "- scripts/_site_redirects.py" in (ROOT / "mkdocs.yml").read_text()
-    return runpy.run_path(str(ROOT / "scripts/_site_redirects.py"))
-
-
-def test_released_links_lead_to_a_page_and_its_heading(redirects):
-    """The golden file has the links in the released package and its deployment files."""
-    moved = redirects["MOVED"]
-    released = (ROOT / "tests/unit/golden/released_links.txt").read_text().split()
-    targets = []
-    for link in [*released, *moved]:
-        page, mark, anchor = link.partition("#")
-        targets.append(moved.get(link) or moved.get(page, page) + mark + anchor)
-
-    assert _broken_references(" ".join(f"docs/{target}" for target in targets)) == []
-    assert [old for old in moved if not _broken_references(f"docs/{old}")] == []
-
-
-def test_site_gets_redirects_for_pages_and_headings(redirects, tmp_path):
-    redirects["MOVED"].clear()
-    redirects["MOVED"].update({"a/old.md": "index.md", "kept.md#old": "a/new.md#new"})
-    kept = tmp_path / "kept/index.html"
-    kept.parent.mkdir()
-    kept.write_text("<head></head>Content")
-
-    redirects["on_post_build"]({"site_dir": str(tmp_path)})
-
-    assert 'href="../../"' in (tmp_path / "a/old/index.html").read_text()
-    assert '{"#old": "../a/new/#new"}' in kept.read_text()
-    assert kept.read_text().endswith("</script></head>Content")
 
 
 @pytest.mark.parametrize("folder", ["sos", "scripts", "tests", "deploy"])

@@ -10,7 +10,6 @@ from sos.admin.operations.usage import UsageReport
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
 from sos.cli.commands import sos
-from sos.cli.verbs import RELEASED
 from sos.iam.actions import ACTIONS
 from sos.minio.admin.service import ROUTES as MINIO_ROUTES
 from sos.status.capacity_types import DiskRow
@@ -31,16 +30,8 @@ def output_of(*words, variables=None):
 
 
 def command_facts(*words):
-    """Commands, arguments and flags, as `--help` shows them, and with their hidden spellings."""
+    """Commands, arguments and flags, as `--help` shows them."""
     text = output_of(*words, "--help")
-    yield from _help_facts(words, text)
-    if words and words[-1] in RELEASED:
-        for old, new in RELEASED[words[-1]].items():
-            text = re.sub(rf"\b{new}(?![\w-])", old, text)
-        yield from _help_facts(words, text)
-
-
-def _help_facts(words, text):
     name = " ".join(("sos", *words))
     usage = text.partition("\n\n")[0].partition("[OPTIONS]")[2].split()
     yield " ".join(("command", name, *usage))
