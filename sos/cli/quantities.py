@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from sos.base.text.durations import YEAR_S, parse_duration_s
 from sos.base.text.text_input import trim
@@ -138,11 +139,29 @@ def _parse_time_s(text: str) -> float:
     return readings.pop()
 
 
-def _parse_past_time_s(text: str) -> int:
-    """Return a Unix time, or a negative age, which the node subtracts from its own clock."""
-    if _AGE.match(text):
-        return -_parse_duration_s(text.removesuffix(" ago"))
-    return max(0, int(_parse_time_s(text)))
+class Age(Struct, frozen=True, kw_only=True):
+    """A time before now. The node subtracts it from its own clock."""
+
+    age_s: int
+
+
+class Moment(Struct, frozen=True, kw_only=True):
+    unix_s: int
+
+
+class _PastTime(click.ParamType[Age | Moment]):
+    name = "time"
+
+    def convert(
+        self, value: str, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Age | Moment:
+        text = trim(value)
+        try:
+            if _AGE.match(text):
+                return Age(age_s=_parse_duration_s(text.removesuffix(" ago")))
+            return Moment(unix_s=max(0, int(_parse_time_s(text))))
+        except ValueError as error:
+            self.fail(f"{value!r}: {error}", param, ctx)
 
 
 SIZE_LIMIT: Final = _Quantity("size", _parse_size)
@@ -151,4 +170,4 @@ DURATION_S: Final = _Quantity("duration", _parse_duration_s)
 DURATION_MS: Final = _Milliseconds()
 DAYS: Final = _Quantity("duration", _parse_days)
 UP_TO_A_YEAR_S: Final = _Quantity("duration", partial(_parse_duration_s, years_max=1))
-PAST_TIME_S: Final = _Quantity("time", _parse_past_time_s)
+PAST_TIME: Final = _PastTime()

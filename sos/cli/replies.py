@@ -49,8 +49,6 @@ def list_all(
     rows: list[JsonObject] = []
     after = ""
     while page := ask(admin, data, operation, Page(after)).document[field]:
-        if page[-1][by] == after:  # an older node ignores ``after`` and returns every row
-            break
         rows += page
         after = page[-1][by]
     return rows

@@ -5,8 +5,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from sos.admin import older_nodes
-from sos.admin.client import Answer, UnknownRoute, decode
+from sos.admin.client import Answer, decode
 from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights
 from sos.admin.messages import JsonObject
 from sos.admin.operations.declaration import Operation
@@ -26,7 +25,7 @@ class ListedRights(NamedTuple):
 
 
 def fetch_rights(post: _Post, subjects: Subjects) -> JsonObject:
-    """Return the rights by name. A node of an older release reports none."""
+    """Return the rights by name."""
     return list_rights(post, subjects).by_name
 
 
@@ -39,17 +38,12 @@ def list_rights(post: _Post, subjects: Subjects) -> ListedRights:
         batch = replace(subjects, names=subjects.names[start : start + RIGHTS_NAMES_MAX])
         try:
             reply = post(SHOW_RIGHTS, batch).document
-        except UnknownRoute:
-            break
         except SosError as error:  # The listing is still needed, for example to delete a key.
             warn(f"some rights are not shown: {error}")
             break
         found |= reply["rights"]
         note = reply.get("note", "")
-        if "denied_first" in reply:
-            denied_first.update(reply["denied_first"])
-        else:
-            denied_first.update(older_nodes.denied_first(reply["rights"]))
+        denied_first.update(reply.get("denied_first", ()))
     return ListedRights(found, note, denied_first)
 
 

@@ -134,7 +134,7 @@ KEY_TEXT: Final = _KeyText()
 
 
 def refuse_ambiguous_pairs(buckets: tuple[str, ...], prefixes: tuple[str, ...]) -> None:
-    """Refuse before the request, because a node of an older release grants every combination."""
+    """Refuse several prefixes with several buckets, as a usage error."""
     try:
         check_pairs(buckets, prefixes)
     except ValueError as error:

@@ -83,8 +83,8 @@ def _is_enabled(api: SnapshotApi) -> bool:
 
 
 def _status(api: SnapshotApi) -> _Status | None:
-    """Return None if the node runs an older release, or the caller may not read the policy."""
-    with suppress(SosError, msgspec.DecodeError):
+    """Return None if the request fails, as it does for a caller who may not read the policy."""
+    with suppress(SosError):
         return msgspec.json.decode(api.setting("GET", f"{SELECTOR}&x-status").body, type=_Status)
     return None
 

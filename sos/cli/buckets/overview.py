@@ -2,13 +2,12 @@
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Final
 
 from msgspec import to_builtins
 
 from sos.admin.bucket_text import describe_exposure, settings_in
-from sos.admin.client import UnknownRoute, decode, for_terminal
+from sos.admin.client import decode, for_terminal
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import (
     DESCRIBE_BUCKET,
@@ -27,35 +26,28 @@ from sos.net.address import Address
 from sos.status.mirror_types import RemoteMirror
 
 _NAMES_MAX: Final = 10  # on one line
-_OLDER_NODE: Final = "not shown: the node runs an older release"
 
 
 def overview(admin: Address, data: str | None, name: str) -> tuple[JsonObject, list[str]]:
-    """Return the JSON document and the text. A part that cannot be read is null in the document."""
+    """Return the JSON document and the text. ``access`` is null if it cannot be read."""
     row, document = ask(admin, data, DESCRIBE_BUCKET, ExistingBucket(name))
     facts: dict[str, Sequence[str]] = {label: [text] for label, text in _state(row)}
-    settings = None
-    with suppress(UnknownRoute):
-        settings = ask(admin, data, DESCRIBE_SETTINGS, ExistingBucket(name)).reply.settings
-    facts |= {setting.label: setting.lines for setting in settings or settings_in(row)}
-    if settings is None:
-        facts["the rest"] = [_OLDER_NODE]
+    settings = ask(admin, data, DESCRIBE_SETTINGS, ExistingBucket(name)).reply.settings
+    facts |= {setting.label: setting.lines for setting in settings}
     facts["access"] = [describe_exposure(row)[1]]
     access = None
     try:
         access = _fetch_access(admin, data, name)
         facts["who may"] = list(_access_lines(access, row.account)) or ["nobody"]
     except SosError as error:
-        facts["who may"] = [
-            _OLDER_NODE if isinstance(error, UnknownRoute) else f"not shown: {error}"
-        ]
+        facts["who may"] = [f"not shown: {error}"]
     lines = [
         f"{'' if position else label:12} {for_terminal(text)}"
         for label, texts in facts.items()
         for position, text in enumerate(texts)
     ]
-    if settings is not None:  # The document has fields for those of the row.
-        settings = [setting for setting in settings if setting not in settings_in(row)]
+    # The document has fields for the settings of the row.
+    settings = [setting for setting in settings if setting not in settings_in(row)]
     return document | {"settings": to_builtins(settings), "access": to_builtins(access)}, lines
 
 

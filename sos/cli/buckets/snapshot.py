@@ -22,7 +22,7 @@ from sos.cli.confirmation import confirm, yes_option
 from sos.cli.live_display import LiveLine
 from sos.cli.options import fail, warn
 from sos.cli.protection import denied_readers_option, report_differences, strict_option
-from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME_S
+from sos.cli.quantities import COUNT_LIMIT, DURATION_S, PAST_TIME, Age, Moment
 from sos.cli.repetition import OneValueOption, one_value_option
 from sos.cli.target.flags import endpoint_options
 from sos.cli.target.s3_port import s3_settings
@@ -37,7 +37,7 @@ class Output(NamedTuple):
 
     document: object
     lines: list[str]
-    differences: Sequence[JsonObject] | None = ()  # None if the node is too old to report them.
+    differences: Sequence[JsonObject] = ()
     failure: str = ""  # Why the command exits with 1 after it has printed its result.
 
 
@@ -55,11 +55,7 @@ def on_bucket(function: Callable[..., Output]) -> Callable[..., None]:
             document, lines, differences, failure = function(api, **flags)
         text = json.dumps(document, indent=2) if as_json else "\n".join(map(for_terminal, lines))
         click.echo(text)
-        if differences is None:
-            (fail if strict else warn)(
-                "the node's release cannot report differences in settings and access"
-            )
-        found = map(ProtectionDifference.from_json, differences or ())
+        found = map(ProtectionDifference.from_json, differences)
         report_differences(found, strict=strict, as_json=as_json)
         if failure:
             fail(failure)
@@ -104,19 +100,20 @@ def snapshot() -> None:
 @click.argument("name", type=NEW_SNAPSHOT)
 @click.option(
     "--at",
-    "at_s",
-    type=PAST_TIME_S,
+    type=PAST_TIME,
     help='A past state that `sos bucket history` keeps: an age such as 10m, or "2027-01-05 14:30". '
     "A time without Z or an offset is in this machine's time zone.",
 )
-def create(api: SnapshotApi, name: str, at_s: int | None) -> Output:
+def create(api: SnapshotApi, name: str, at: Age | Moment | None) -> Output:
     """Keep the current objects of BUCKET as the snapshot NAME."""
     arguments: JsonObject = {"name": name}
-    if at_s is not None:
-        arguments |= {"ago-s": -at_s} if at_s < 0 else {"at-ms": at_s * 1000}
+    if isinstance(at, Age):
+        arguments["ago-s"] = at.age_s
+    elif isinstance(at, Moment):
+        arguments["at-ms"] = at.unix_s * 1000
     row = api.change("PUT", "snapshots", arguments)
-    if at_s is not None:
-        asked_s = row["created_ms"] // 1000 + at_s if at_s < 0 else at_s
+    if at is not None:
+        asked_s = row["created_ms"] // 1000 - at.age_s if isinstance(at, Age) else at.unix_s
         if row["time_ms"] < asked_s * 1000:
             warn("a rollback was running at that time: the snapshot has the state before it began")
     created = f"created the snapshot {name} of {api.bucket} as of {format_time(row['time_ms'])}"
@@ -232,7 +229,7 @@ def rollback(
             f"the data of {lost_count:,} object(s) in {name} is lost: get it back from a backup "
             "with `sos restore --missing`, and then repeat the rollback"
         )
-    return Output(task, lines, task.get("protection_differences"), failure)
+    return Output(task, lines, task["protection_differences"], failure)
 
 
 def _lost_objects(api: SnapshotApi, task: JsonObject) -> list[JsonObject]:
@@ -314,7 +311,7 @@ def fork(
     task = api.run_task("fork", arguments)
     source = f"the snapshot {name} of {api.bucket}" if name else api.bucket
     line = f"created {new} with {task['restored']:,} object(s) from {source}"
-    return Output(task, [line], task.get("protection_differences"))
+    return Output(task, [line], task["protection_differences"])
 
 
 def _listing(api: SnapshotApi, key: str | None = None) -> JsonObject:

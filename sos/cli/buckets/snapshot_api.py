@@ -27,10 +27,10 @@ from sos.tools.transfer.s3_settings import S3Settings
 _FIRST_POLL_S: Final = 0.05
 _POLL_S_MAX: Final = 0.5
 _ADMIN_FLAGS: Final = ("admin", "admin_ca", "admin_token_file", "data")
-_USE_S3_PORT: Final = "use the S3 port of SOS 0.6.0 or later"
+_USE_S3_PORT: Final = "use the S3 port of SOS"
 _NEXT_STEPS: Final = {
     "": _USE_S3_PORT,  # The reply is not an S3 error, as from the admin port.
-    "NotImplemented": "every node must run SOS 0.6.0 or later, and this release for new options",
+    "NotImplemented": "this needs SOS, and a new option needs an upgraded node",
     "DeniedReaders": "the flag for that is --allow-denied-readers",
     "NoSuchBucket": "the first argument is the bucket, and `sos bucket list` shows the buckets",
     "NoSuchSnapshot": "`sos snapshot list {bucket}` shows the snapshots",

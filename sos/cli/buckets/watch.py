@@ -154,7 +154,7 @@ class _Watcher:
             reply = await client.request("GET", self._bucket, query=query)
             return msgspec.json.decode(reply.body, type=_Page)
         except msgspec.DecodeError:
-            fail(f"{client.endpoint} has no change feed: use the S3 port of SOS 0.5.0 or later")
+            fail(f"{client.endpoint} has no change feed: use the S3 port of SOS")
         except S3Refused as error:
             if error.is_transient:
                 raise

@@ -98,7 +98,7 @@ def _set_ca(url: str, path: str | None) -> JsonObject:
 
 
 def _set_options(url: str, options: _Options, *, published_keys: bool = False) -> list[JsonObject]:
-    """Return actions only for the options that were given, so that older nodes accept the rest."""
+    """Return the actions that set the given options. The other options stay as they are."""
     keys = "" if published_keys else None
     if (path := options["keys_file"]) is not None:
         keys = read_text("--keys-file", path)

@@ -28,7 +28,7 @@ from sos.cli.identity.client import (
     prefix_option,
     read_policy,
 )
-from sos.cli.options import fail, warn
+from sos.cli.options import fail
 from sos.cli.repetition import one_value_option
 from sos.cli.rights import list_rights, rights_text
 from sos.cli.text import TEXT_FILE, columns
@@ -164,7 +164,7 @@ def access_options(function: Callable[..., None], advice: str = _ONE_LEVEL) -> C
 
 
 def note_first_grants(client: Client, name: str, results: list[JsonObject]) -> None:
-    """Say what --access has granted a new identity. A node of an older release does not report it.
+    """Say what --access has granted a new identity.
 
     The note goes to standard error, because scripts read a new user's key from standard output.
     """
@@ -309,11 +309,7 @@ def set_access(
         raise click.UsageError("give either --bucket or --all-buckets")
     [result] = client.run_all([kind.action("Put{}Access", name, **access)])
     message = f"stored inline policy bucket-access of {kind} {name}"
-    if result:
-        _report_access(client, kind, name, result, message)
-    else:
-        client.report_change(message)
-        warn("this node runs an older release, which does not report the access that it took away")
+    _report_access(client, kind, name, result, message)
 
 
 @_templates.command("add-access")
@@ -363,8 +359,6 @@ def remove_access(
     try:
         [result] = client.run_all([removal])
     except AdminRefused as error:
-        if prefixes and error.code == Code.INVALID_REQUEST:  # An older node refuses the argument.
-            fail(f"nothing was changed, and --prefix needs a node of this release: {error.cause}")
         if error.code == Code.NO_SUCH_ENTITY and (rights := _rights(client, kind, [name])[0]):
             subject = "Without assuming a role, the user" if kind is USER else f"The {kind}"
             fail(f"{error.cause} {subject} may now: {remaining_text(rights[name])}")

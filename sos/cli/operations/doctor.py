@@ -89,7 +89,7 @@ def _protection_findings(admin: Address, data: str | None, *, is_expected: bool)
         rows = ask(admin, data, LIST_FINDINGS, NoArguments()).reply.findings
     except (CommandFailed, AdminRefused, AdminUnreachable) as error:
         what = f"policies and the access settings of mirrors were not checked: {error}"
-        do = "run `sos doctor` with the root key, against a node of this release"
+        do = "run `sos doctor` with the root key"
         return [strict_note(Runbook.PROTECTION_UNCHECKED, what, do)] if is_expected else []
     return [Finding.from_row(row) for row in rows]
 

@@ -31,7 +31,6 @@ from sos.admin.messages import JsonObject
 from sos.admin.operations.members import CHANGE_MEMBERS, MemberProgress
 from sos.admin.operations.public import MAY_STOP_PATH, NAME_SEGMENT
 from sos.base.disk_health import write_check_s_max
-from sos.base.features import LEVEL_TRANSACTIONS
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
 from sos.base.text.durations import approximate_duration
@@ -49,7 +48,6 @@ from sos.cli.verbs import Verbs
 from sos.net.address import Address
 from sos.status.status_types import ClusterStatus, MemberStatus, UnformedStatus, parse_status
 from sos.status.stop_check import reasons_not_to_stop
-from sos.status.terms import ROLES_NEED_UPGRADE
 
 _POLL_INTERVAL_S: Final = 0.5
 _UNREACHABLE_S_MAX: Final = 20.0  # enough for the contacted node to restart
@@ -223,8 +221,6 @@ def add(
     change: JsonObject = {"action": "add", "name": name, "address": address}
     if role is not None:
         change["role"] = role
-    if role == Role.STORAGE.value:
-        _require_roles(admin)
     _change(admin, data, change, wait_s, as_json=as_json)
 
 
@@ -289,13 +285,6 @@ def promote(admin: Address, data: str | None, wait_s: float, as_json: bool, name
 def demote(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     """Make a voter a storage node, which keeps its data and still serves S3."""
     _change(admin, data, {"action": "demote", "name": name}, as_json=as_json)
-
-
-def _require_roles(admin: Address) -> None:
-    """Fail if a member is too old for roles. Such a node would ignore the role, and add a voter."""
-    levels = (row.level for row in parse_status(fetch(admin)).members)
-    if any(level is not None and level < LEVEL_TRANSACTIONS for level in levels):
-        fail(ROLES_NEED_UPGRADE)
 
 
 def _named_address(text: str) -> tuple[str, str]:

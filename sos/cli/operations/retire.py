@@ -146,9 +146,6 @@ def _prepare(
         else:
             ask(admin, data, SET_REPLICAS, NewReplicas(int(new), confirm=True))
         click.echo(f"{name} is now {new}")
-    if "erasure" in plan.settings:
-        # The node ignores the mark below feature level 16, which a new scheme may have activated.
-        _set_retiring(admin, data, row, is_retiring=True)
     for action, name in plan.roles:
         click.echo(_change(admin, data, {"action": action, "name": name}, drives))
 

@@ -4,6 +4,7 @@ import json
 import time
 from collections import Counter
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Final
 
 import click
@@ -171,7 +172,8 @@ def follow_scrub(console: Console, admin: Address, request: str, secret: str) ->
             if tracker.is_node_lost():
                 fail(f"{cause}; this scrub is not known to be complete; {_OTHERS_CONTINUE}")
             if missed := tracker.missed_request():
-                tracker.mark_resent(missed, _resend(console, missed, admin, request, secret))
+                _resend(console, missed, admin, request, secret)
+                tracker.mark_resent(missed)
                 continue
             waiting = tracker.unfinished()
             if status["nodes"] and not waiting:
@@ -188,13 +190,12 @@ class _Tracker:
         self._rows: list[ScrubRow] = []  # from the latest response
         self._last: dict[str, ScrubRow] = {}  # by incarnation
         self._resent_to: set[str] = set()
-        self._later_requests: set[str] = set()  # scrubs that an older node began on a resend
         self._answered_at = time.monotonic()
         self._grace_started_at = self._answered_at  # members get time to report after this
 
     def update(self, rows: list[ScrubRow]) -> None:
         """Record a response. No rows means that the node is restarting and has lost all reports."""
-        self._rows = [self._with_request(row) for row in rows]
+        self._rows = rows
         if rows:
             self._answered_at = time.monotonic()
         else:
@@ -205,12 +206,6 @@ class _Tracker:
             # node that lost its disk starts from the cluster's first member list.
             if row["age_s"] is not None or row["name"] not in names:
                 self._last[_incarnation(row)] = row
-
-    def _with_request(self, row: ScrubRow) -> ScrubRow:
-        """Count a pass for a later scrub as a pass for this scrub too."""
-        if any(_has_request(row, later) for later in self._later_requests):
-            return {**row, "requests": [self._request, *row.get("requests", ())]}
-        return row
 
     def is_node_lost(self) -> bool:
         """Whether the contacted node has been unavailable for longer than a restart takes."""
@@ -226,8 +221,7 @@ class _Tracker:
         rows = [row for row in self._rows if _incarnation(row) not in self._resent_to]
         return [row for row in rows if not _is_quiet(row) and not _has_request(row, self._request)]
 
-    def mark_resent(self, rows: list[ScrubRow], forwarded_request: str) -> None:
-        self._later_requests |= {forwarded_request} - {self._request}
+    def mark_resent(self, rows: list[ScrubRow]) -> None:
         self._resent_to.update(map(_incarnation, rows))
         self._grace_started_at = time.monotonic()
 
@@ -249,7 +243,7 @@ class _Tracker:
 
         This includes former members: a node whose catalog the pass found corrupt leaves the member
         list while it rebuilds. Its next incarnation has a separate row, because that one may have
-        scrubbed before it held any data. An older release does not report ``taken_out``.
+        scrubbed before it held any data.
         """
         return [row for node, row in self._last.items() if node not in taken_out]
 
@@ -264,29 +258,21 @@ def _is_quiet(row: ScrubRow) -> bool:
 
 def _resend(
     console: Console, rows: list[ScrubRow], admin: Address, request: str, secret: str
-) -> str:
-    """Send the scrub request again. Members that already have it do not start over.
-
-    Returns the id that the node forwarded. An older release may start a new scrub on all members.
-    """
+) -> None:
+    """Send the scrub request again. Members that already have it do not start over."""
     for row in rows:
         text = (
             f"{row['name']} does not know of this scrub, probably because it restarted: it is "
             "asked to start from the beginning"
         )
         console.print(for_terminal(text), soft_wrap=True, markup=False)
-    try:
-        return perform(admin, secret, START_SCRUB, StartScrub(request)).reply.request
-    except AdminRefused, AdminUnreachable:  # these members are reported as not scrubbed
-        return request
+    with suppress(AdminRefused, AdminUnreachable):  # These members are reported as not scrubbed.
+        perform(admin, secret, START_SCRUB, StartScrub(request))
 
 
 def _has_request(row: ScrubRow, request: str) -> bool:
-    """Whether the member's latest pass belongs to this scrub or to a later one.
-
-    An older release reports only ``request``, so its pass for a later scrub does not count.
-    """
-    return request in (row.get("request"), *row.get("requests", ()))
+    """Whether the member's latest pass belongs to this scrub or to a later one."""
+    return request in row.get("requests", ())
 
 
 def describe_progress(row: ScrubRow) -> str:

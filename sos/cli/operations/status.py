@@ -221,7 +221,7 @@ def _health_word(health: str) -> Text:
 
 
 def _summary_line(state: ClusterStatus, *, has_problems: bool) -> Text:
-    """The health and the space. A node of an earlier release reports no usable space."""
+    """The health and the space."""
     health = health_of(state)
     facts = [
         f"{state.objects:,} object{'' if state.objects == 1 else 's'}",

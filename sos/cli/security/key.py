@@ -12,7 +12,6 @@ import click
 from msgspec import UNSET
 
 from sos.admin.client import (
-    AdminRefused,
     ResponseLost,
     SecretSource,
     fixed_secret,
@@ -21,7 +20,6 @@ from sos.admin.client import (
 )
 from sos.admin.directory_proof import placed_secret
 from sos.admin.messages import ACCESS_LEVELS, ROOT_ACCOUNT, JsonObject
-from sos.admin.operations.codes import Code
 from sos.admin.operations.identities import Subjects
 from sos.admin.operations.keys import (
     CREATE_KEY,
@@ -65,8 +63,6 @@ from sos.cli.verbs import Verbs
 from sos.config import root_keys_file
 from sos.net.address import Address
 
-# The flag behind each request field that an older node refuses as unknown.
-_NEWER_FLAGS = {"access": "--access write", "expires_s": "--expires", "access_key": "--access-key"}
 _IF_DONE: Final = (
     "if so, DATA/root-keys on each node has the new pair, and this command can be repeated with "
     "--data DIR or the cluster key"
@@ -85,8 +81,6 @@ def key() -> None:
 def list_keys(admin: Address, data: str | None, as_json: bool) -> None:
     """Show every access key and what it may do, without secrets."""
     rows = checked(list_all(admin, data, LIST_KEYS, by="access_key"), list[KeyReply])
-    for row in rows:  # a node of release 0.2.0 reports only read_only
-        row.setdefault("access", "read" if row.get("read_only") else "admin")
     listed = _add_rights(admin, data, rows)
     if as_json:
         click.echo(json.dumps(rows, indent=2))
@@ -190,38 +184,30 @@ def create(
     if read_only and access not in (None, "read"):
         raise click.UsageError(f"--read-only contradicts --access {access}: give one of them")
     refuse_ambiguous_pairs(buckets, prefixes)
-    read_only = read_only or access == "read"
+    access = access or ("read" if read_only else "admin")
     body = NewKey(
         name=name,
         account=account,
         buckets=buckets,
         prefixes=prefixes,
-        # A node of release 0.2.0 knows read_only, and refuses a request that has an access field.
-        read_only=read_only or UNSET,
-        access="write" if access == "write" else UNSET,
+        access=access,
         expires_s=expires_s or None,
         access_key=access_key,
         secret_key=imported_secret(access_key, secret_key_file),
     )
-    try:
-        pair = ask(admin, data, CREATE_KEY, body).document
-    except AdminRefused as error:
-        if error.code == Code.UNKNOWN_FIELD and (flag := _NEWER_FLAGS.get(error.fields[0])):
-            fail(f"the node at {admin} is too old for {flag}: upgrade every member first")
-        raise
+    pair = ask(admin, data, CREATE_KEY, body).document
     print_pair(pair, as_json)
     if as_json:
         return
     _note_rights(admin, data, pair["access_key"], account)
-    if not read_only:
-        level = access or "admin"
+    if access != "read":
         power = (
             "old versions"
-            if level == "write" or prefixes
+            if access == "write" or prefixes
             else "old versions, snapshots and history"
         )
         click.echo(
-            f"sos: the key has `{level}` access, and can permanently delete {power}; the key of "
+            f"sos: the key has `{access}` access, and can permanently delete {power}; the key of "
             "`sos user create NAME --bucket BUCKET --access write` cannot",
             err=True,
         )
@@ -356,7 +342,7 @@ def rotate_root(
 
 
 def _permissions(row: KeyReply, denied_first: Set[str]) -> str:
-    """Summarize what a key may do. A node of an older release reports only the limits."""
+    """Summarize what a key may do. If its rights could not be fetched, show its limits."""
     text = rights_text(row["rights"]) if "rights" in row else _limits(row)
     if "expires" not in row or row.get("is_expired") or not row["enabled"]:
         return text
@@ -411,16 +397,13 @@ def rotate_root_key(admin: Address, data: str | None, key_file: str | None) -> J
             continue
         if response.status == 200:
             return dict(response.body)
-        if response.code == Code.UNKNOWN_OPERATION:
-            fail(f"the node at {admin} is too old for rotate-root: upgrade every member first")
         if response.status != 403:
             advice = f"; {_IF_DONE}" if response.status == 500 else ""
             fail(response.describe(admin) + advice)
         failures.append(f"{name} was refused")
     raise CommandFailed(
-        f"the root key was not changed: {'; '.join(failures)}. The node at {admin} must run this "
-        "release, and accepts its own --data DIR, the cluster key, or a root secret key that is "
-        "not revoked",
+        f"the root key was not changed: {'; '.join(failures)}. The node at {admin} accepts its "
+        "own --data DIR, the cluster key, or a root secret key that is not revoked",
         1,
     )
 

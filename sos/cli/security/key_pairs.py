@@ -21,7 +21,6 @@ from sos.cli.options import TRIMMED
 from sos.cli.repetition import one_value_option
 from sos.cli.text import TEXT_FILE, read_secret
 
-# The flag behind each request field that an older node refuses as unknown.
 ONE_LEVEL_PER_KEY: Final = (
     "a key has one level for every --bucket, so create a key for each level, or give a user each "
     "level with `sos user add-access`"

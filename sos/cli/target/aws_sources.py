@@ -26,22 +26,14 @@ from sos.cli.target.sources import (
 from sos.shared.cluster_names import name_in_host_id
 from sos.tools.transfer.s3_endpoint import is_aws, parse_endpoint, tls_for
 from sos.tools.transfer.s3_profiles import NamedEndpoint, Profile, has_key_variables
-lazy from sos.cli.target.signed_probe import name_within
-lazy from sos.tools.transfer.s3_settings import S3Settings
 
 _BARE_ADDRESS: Final = re.compile(r"[\w.:\[\]-]+(/[^/\s]+)*/?")
 _HOST_ID: Final = re.compile("<HostId>([^<]*)")
 _S3_DOCUMENT: Final = re.compile(rb"<Error[\s>].*<Code>|<ListAllMyBucketsResult", re.DOTALL)
 
 
-def s3_source(named: NamedEndpoint, profile: Profile, settings: Callable[[], S3Settings]) -> Source:
-    """Return the source for an S3 endpoint. ``settings`` has the keys that belong to it."""
-
-    def ask(timeout_s: float) -> Cluster | Finding:
-        # Only release 0.6.0 hides its cluster, so other probes do without the S3 client.
-        name = name_within(settings(), timeout_s)
-        return Cluster(name) if name else Finding.HIDDEN
-
+def s3_source(named: NamedEndpoint, profile: Profile) -> Source:
+    """Return the source for an S3 endpoint."""
     lacks_scheme = _BARE_ADDRESS.fullmatch(named.url) is not None
     try:
         endpoint = parse_endpoint(f"https://{named.url}" if lacks_scheme else named.url)
@@ -57,7 +49,7 @@ def s3_source(named: NamedEndpoint, profile: Profile, settings: Callable[[], S3S
     place = named.url if lacks_scheme else endpoint
     has_own_keys = named.is_of_profile and not has_key_variables(os.environ)
     flags = shlex.join(["--profile", profile.name] if has_own_keys else ["--endpoint", place])
-    return Source(named.origin, place, probe, ask, flags, is_s3_port=True)
+    return Source(named.origin, place, probe, flags=flags, is_s3_port=True)
 
 
 def _probing_context(url: URL, profile: Profile) -> ssl.SSLContext | None:
@@ -91,13 +83,11 @@ def _probe(url: URL, tls: ssl.SSLContext | None, timeout_s: float) -> Cluster | 
 def _unverified(found: Cluster | Finding) -> Cluster | Finding:
     """Weaken an answer that came with an unverified certificate.
 
-    Anyone may have sent it, so it must not be acted on. HIDDEN would send a key to the endpoint,
-    and OTHER_STORE would select another address.
+    Anyone may have sent it, so it must not be acted on. OTHER_STORE would select another address.
     """
     if isinstance(found, Cluster):
         return found._replace(is_verified=False)
-    weaker = {Finding.HIDDEN: Finding.UNKNOWN, Finding.OTHER_STORE: Finding.NOTHING}
-    return weaker.get(found, found)
+    return Finding.NOTHING if found is Finding.OTHER_STORE else found
 
 
 def _recognize(response: Response) -> Cluster | Finding:
@@ -109,8 +99,8 @@ def _recognize(response: Response) -> Cluster | Finding:
         {"x-amz-id-2": in_body[1] if in_body else ""}
     ):
         return Cluster(name)
-    if headers.get("server") == "SOS":  # Release 0.6.0 does not name its cluster there.
-        return Finding.HIDDEN
+    if headers.get("server") == "SOS":  # The node has no cluster yet.
+        return Finding.UNKNOWN
     # Any other response may come from a proxy in front of SOS, such as its error page.
     is_s3 = "x-amz-id-2" in headers or _S3_DOCUMENT.search(body)
     return Finding.OTHER_STORE if is_s3 else Finding.NOTHING

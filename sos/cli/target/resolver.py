@@ -11,7 +11,6 @@ import math
 import os
 import re
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
@@ -152,14 +151,9 @@ class Target:
             named = [endpoint for endpoint in named if endpoint.origin == "--profile"]
         return list(map(self.s3_source, named))
 
-    def s3_source(
-        self, named: NamedEndpoint, settings: Callable[[], S3Settings] | None = None
-    ) -> Source:
-        """Without ``settings``, the AWS variables and the profile provide the endpoint's keys."""
+    def s3_source(self, named: NamedEndpoint) -> Source:
         preload(["sos.cli.target.aws_sources"])
-        return s3_source(
-            named, self._aws_profile, settings or partial(self.aws_settings, named.url)
-        )
+        return s3_source(named, self._aws_profile)
 
     def aws_settings(self, url: str | None) -> S3Settings:
         """Return the settings that the AWS variables and the profile give. Raises: StartRefused."""

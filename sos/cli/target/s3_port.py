@@ -4,7 +4,6 @@ import os
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
 from itertools import product
 from typing import Final
 
@@ -65,13 +64,12 @@ def s3_settings_beside_admin() -> S3Settings:
 
 
 def _at_endpoint(target: Target, url: str) -> tuple[S3Settings, str | None]:
-    @cache
     def settings() -> S3Settings:
         if target.admin_flags:
             return _settings(target, url, _keys_for_admin(target))
         return _local_settings(target, url) if target.data_flag else target.aws_settings(url)
 
-    source = target.s3_source(NamedEndpoint("--endpoint", url), settings)
+    source = target.s3_source(NamedEndpoint("--endpoint", url))
     return _at_source(target, source, settings)
 
 

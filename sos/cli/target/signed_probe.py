@@ -23,7 +23,7 @@ class _MirrorSource(Extensible, frozen=True):
 def name_at(settings: S3Settings, retry: RetryPolicy) -> str | None:
     """Ask with a key for the public name of an S3 port's cluster. Another store gives None.
 
-    Release 0.6.0 gives the name only to keys that may mirror. Raises: S3ClientError.
+    The body has the name too, in case a proxy removes the header. Raises: S3ClientError.
     """
 
     async def ask() -> str:
@@ -42,11 +42,3 @@ def name_at(settings: S3Settings, retry: RetryPolicy) -> str | None:
         return name_in_host_id(error.headers)
     except PackingError:
         return None
-
-
-def name_within(settings: S3Settings, timeout_s: float) -> str | None:
-    """Like ``name_at``, with one attempt."""
-    retry = RetryPolicy(
-        attempts=1, first_contact_attempts=1, connect_s=timeout_s, stall_s=timeout_s
-    )
-    return name_at(settings, retry)

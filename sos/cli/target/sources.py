@@ -1,8 +1,8 @@
 """Finds out which cluster a flag, a variable or a profile names.
 
 A source often names another kind of store, or a machine that is switched off. Each endpoint is
-therefore probed first: all at once, without any credential, and for a short time. Only a server
-that has answered as SOS is then asked with a key, and only if it hides its cluster.
+therefore probed first: all at once, without any credential, and for a short time. Only an admin
+port is then asked with a key.
 
 Since a probe carries no credential, it also reads an answer whose certificate it cannot verify.
 Anyone may have sent such an answer, so it can only contradict another source. It never shows that

@@ -10,7 +10,6 @@ from typing import Final
 import msgspec
 
 from sos.admin.client import AdminRefused, AdminUnreachable, attempt, check_own_key, decode
-from sos.admin.operations.codes import Code
 from sos.admin.operations.trace import POLL_TRACE, StrictPoll, TracePage
 from sos.base.errors import SosError
 from sos.base.reporting.trace import LEASE_S
@@ -94,10 +93,6 @@ class Poller:
         response = attempt(admin, self._root_secret_key, POLL_TRACE, poll, _RESPONSE_S_MAX)
         if response.status == 200:
             return decode(response.body, POLL_TRACE.reply)
-        if response.code == Code.UNKNOWN_OPERATION:
-            raise AdminRefused(
-                f"the node at {admin} runs an older release without traces: ask an upgraded node"
-            )
         check_own_key(response, admin, self._root_secret_key)
         failure = AdminUnreachable if response.status >= 500 else AdminRefused
         raise failure(response.describe(admin))

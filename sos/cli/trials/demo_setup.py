@@ -112,7 +112,7 @@ def _load_or_create_state(count: int, directory: str) -> _SavedState:
                 document = json.load(stream)
             state = _SavedState(
                 cluster_key=str(document["cluster_key"]),
-                master_key=str(document.get("master_key", "")),  # 0.3.0 stored none.
+                master_key=str(document.get("master_key", "")),  # An old demo has none.
                 ports=[int(port) for port in document["ports"]],
             )
         except (OSError, ValueError, KeyError, TypeError) as error:

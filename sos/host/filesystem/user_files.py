@@ -15,7 +15,7 @@ _NO_ATIME: Final[int] = getattr(os, "O_NOATIME", 0)
 def resolve_path(text: str, warn: Callable[[str], None]) -> str:
     """Remove surrounding blanks and expand ``~``, unless the path exists exactly as typed.
 
-    Release 0.2.0 took every path literally, so a node may keep its data in a directory named ``~``.
+    A node may keep its data in a directory named ``~``, and must not start an empty store instead.
 
     Raises: ValueError.
     """

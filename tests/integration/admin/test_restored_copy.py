@@ -13,7 +13,6 @@ from tests.support.cluster import shell
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster, free_ports
 from tests.support.cluster.objects import until
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
 
 MASTER_KEY = bytes(range(32))
 SECRET = {"SOS_ROOT_SECRET_KEY": ROOT_SECRET_KEY}
@@ -38,9 +37,9 @@ def run_at(port, line, code=0, **variables):
     return done
 
 
-@pytest.fixture(scope="module", params=["current", "0.6.0"])
-def sites(request, tmp_path_factory):
-    """The original runs the given release at the default address. The copy is in MinIO mode."""
+@pytest.fixture(scope="module")
+def sites(tmp_path_factory):
+    """The original runs at the default address. The copy is in MinIO mode."""
     root = tmp_path_factory.mktemp("sites")
     variables = {
         "SOS_BUCKETS": "photos",
@@ -50,8 +49,6 @@ def sites(request, tmp_path_factory):
     }
     with Cluster(root, count=1, environment=variables) as cluster:
         (original,) = cluster.nodes
-        if request.param == "0.6.0":
-            original.program = checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("release"))
         cluster.start_node(original)
         until(lambda: '"core.ready"' in original.log_path.read_text(), "the node is ready", 90)
         run = partial(run_at, original.admin_port)

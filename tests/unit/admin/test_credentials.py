@@ -9,7 +9,6 @@ from click.testing import CliRunner
 
 from sos.admin.client import send_request, send_signed
 from sos.admin.directory_proof import placed_secret
-from sos.admin.messages import Response
 from sos.admin.signing import CHALLENGE_PATH
 from sos.admin.stores.keys import KeyPair
 from sos.base.reporting.telemetry import log
@@ -111,7 +110,7 @@ def test_node_without_majority_only_lists_damaged_objects():
 
 def test_scrub_waits_for_an_election():
     node = Node(core=Follower(has_majority=False))
-    done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "request": "00ff", "is_done": True}
+    done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "requests": ["00ff"], "is_done": True}
     node.core.scrub_states = lambda: [done]
 
     async def electing(request):
@@ -212,26 +211,6 @@ def test_access_flags(flags, limits):
 def test_invalid_access_creates_no_key(body):
     node = Node()
     assert (status(node, "POST", "/keys", body=body), node.core.made) == (400, [])
-
-
-def test_older_node_never_creates_a_stronger_key():
-    node, created = Node(), []
-
-    async def older(request):
-        if request.path == CHALLENGE_PATH:
-            return await node.serve(request)
-        if request.path != "/keys":
-            return Response(status=405, body=b'{"error": "only GET"}')
-        if "access" in (document := json.loads(request.body)):
-            return Response(status=400, body=b'{"error": "unknown: access"}')
-        created.append(document)
-        return await node.serve(request)
-
-    command(older, "key create --access read", SOS_ROOT_SECRET_KEY=_ROOT)
-    refused = command(older, "key create --access write", SOS_ROOT_SECRET_KEY=_ROOT)
-
-    assert created == [{"read_only": True}]
-    assert "too old for --access write" in refused.stderr
 
 
 def test_actions_are_logged_with_their_key_and_no_secret(logged):

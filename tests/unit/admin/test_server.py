@@ -192,7 +192,8 @@ class Restarting(Core):
 
     def scrub_states(self) -> list[dict[str, Any]]:
         request = "00ff" if len(self.asked) > self._restarts else None
-        return [{"name": "n1", "node": "n1@1", "age_s": 0.0, "request": request, "is_done": True}]
+        row = {"name": "n1", "node": "n1@1", "age_s": 0.0, "is_done": True}
+        return [row | {"request": request, "requests": [request]}]
 
 
 @pytest.mark.parametrize(("restarts", "code"), [(1, 0), (2, 1)])

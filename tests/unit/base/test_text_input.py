@@ -16,7 +16,7 @@ def test_mark_and_line_ends_do_not_change_the_text():
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
 @pytest.mark.parametrize("mark", ["", "\ufeff"])
 def test_other_unicode_encodings_are_refused(mark, encoding):
-    with pytest.raises(ValueError, match=r"line 1 .* save the file as UTF-8"):
+    with pytest.raises(ValueError, match=r"UTF-16.* save the file as UTF-8"):
         decode_text(f"{mark}key\n".encode(encoding))
 
 

@@ -265,7 +265,7 @@ def test_damage_and_epoch_errors_name_the_next_step(tmp_path: Path) -> None:
 
 def test_scrub_mentions_rebuilding_nodes_before_advising_deletion() -> None:
     """A rebuilding node is briefly not a member, and its replicas are not counted then."""
-    row = {"name": "n1", "request": "r", "is_done": True, "damaged_blobs": 4}
+    row = {"name": "n1", "requests": ["r"], "is_done": True, "damaged_blobs": 4}
     (problem,) = scrub_problems([row], "r")
     assert "went down while it was rebuilding" in problem.partition("delete them")[0]
 
@@ -445,22 +445,20 @@ def test_a_scrub_is_followed_over_a_restart_of_the_node_that_is_asked(
 ) -> None:
     """The restarted node first reports no cluster, and then no progress of its peers."""
     monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
-    done = {"name": "n2", "age_s": 0.0, "request": "r", "is_done": True}
+    done = {"name": "n2", "age_s": 0.0, "requests": ["r"], "is_done": True}
     assert _followed(
         [{"nodes": rows} for rows in ([], [{"name": "n2", "age_s": None}], [done])]
     ) == [done]
 
 
-@pytest.mark.parametrize("passed_on", ["r", "later"])
 def test_a_member_that_restarted_is_scrubbed_after_a_reminder(
-    passed_on: str, monkeypatch: pytest.MonkeyPatch
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A node of an older release starts a new scrub when reminded, and that one must count."""
     monkeypatch.setattr("sos.cli.operations.scrub.RESEND_AFTER_S", -1.0)
     monkeypatch.setattr("sos.cli.operations.scrub.SILENT_S_MAX", 0.0)
-    anew = {"name": "n2", "age_s": 0.0, "request": None, "is_done": True}
-    done = anew | {"request": passed_on}
-    rows = _followed([{"nodes": [anew]}, {"request": passed_on}, {"nodes": [done]}])
+    anew = {"name": "n2", "age_s": 0.0, "requests": [], "is_done": True}
+    done = anew | {"requests": ["r"]}
+    rows = _followed([{"nodes": [anew]}, {"request": "r"}, {"nodes": [done]}])
 
     assert len(rows) == 1
     assert scrub_problems(rows, "r") == []
@@ -471,7 +469,7 @@ def test_a_scrub_is_followed_at_a_node_that_answers_slowly(monkeypatch: pytest.M
     monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
     monkeypatch.setattr("sos.cli.operations.scrub.QUIET_S", 0.01)
     monkeypatch.setattr("sos.cli.operations.scrub.UNREACHABLE_S_MAX", 2.0)
-    done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
+    done = {"name": "n1", "age_s": 0.0, "requests": ["r"], "is_done": True}
     assert _followed([{"nodes": [done]}], busy_s=0.1) == [done]
 
 
@@ -490,7 +488,7 @@ def test_scrub_reports_a_member_that_left_with_a_damaged_catalog(
 ) -> None:
     """That member is in no list until it is readmitted, but the command must still report it."""
     monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
-    done = {"name": "n1", "age_s": 0.0, "request": "r", "is_done": True}
+    done = {"name": "n1", "age_s": 0.0, "requests": ["r"], "is_done": True}
     begun = done | {"name": "n2", "is_done": False}
     rows = _followed([{"nodes": [done, begun]}, {"nodes": [done]}])
 
@@ -503,7 +501,7 @@ def test_scrub_of_a_new_incarnation_does_not_count_for_the_old_one(
 ) -> None:
     """The new incarnation scrubs an empty directory, which proves nothing about the old one."""
     monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
-    begun = {"name": "n2", "node": "n2@1", "age_s": 0.0, "request": "r", "is_done": False}
+    begun = {"name": "n2", "node": "n2@1", "age_s": 0.0, "requests": ["r"], "is_done": False}
     rows = _followed([{"nodes": [begun]}, {"nodes": [begun | {"node": "n2@2", "is_done": True}]}])
 
     (problem,) = scrub_problems(rows, "r")
@@ -513,7 +511,7 @@ def test_scrub_of_a_new_incarnation_does_not_count_for_the_old_one(
 def test_scrub_ignores_a_long_replaced_incarnation(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node that lost its disk first reports the founding member list."""
     monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
-    begun = {"name": "n2", "node": "n2@2", "age_s": 0.0, "request": "r", "is_done": False}
+    begun = {"name": "n2", "node": "n2@2", "age_s": 0.0, "requests": ["r"], "is_done": False}
     first, done = {"name": "n2", "node": "n2@1", "age_s": None}, begun | {"is_done": True}
     assert _followed([{"nodes": [row]} for row in (begun, first, done)]) == [done]
 
@@ -523,7 +521,7 @@ def test_scrub_excuses_a_removed_member(
 ) -> None:
     """A removed member is excused, but not by the removal of another incarnation of its name."""
     monkeypatch.setattr("sos.cli.operations.scrub.POLL_INTERVAL_S", 0.0)
-    done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "request": "r", "is_done": True}
+    done = {"name": "n1", "node": "n1@1", "age_s": 0.0, "requests": ["r"], "is_done": True}
     begun = [done | {"name": name, "node": f"{name}@1", "is_done": False} for name in ("n2", "n3")]
     after = {"nodes": [done], "taken_out": ["n2@0", "n3@1"]}
     rows = _followed([{"nodes": [done, *begun]}, after])

@@ -7,7 +7,7 @@ import pytest
 from sos.base.errors import Conflict
 from sos.base.text.times import format_iso_time, format_time
 from sos.cli.operations.status import show
-from sos.cli.quantities import PAST_TIME_S
+from sos.cli.quantities import PAST_TIME
 from sos.status.doctor.diagnosis import diagnose
 from sos.status.retirement import plan_retirement
 from sos.status.status_types import parse_status
@@ -73,5 +73,5 @@ def test_flags_accept_a_printed_time(zone, time_s, monkeypatch):
         time.tzset()
         printed = format_time(time_s * 1000 + 999)
     time.tzset()
-    assert PAST_TIME_S.convert(printed, None, None) == time_s
+    assert PAST_TIME.convert(printed, None, None).unix_s == time_s
     assert format_iso_time(printed) == format_time(time_s * 1000)

@@ -8,7 +8,7 @@ from click import BadParameter
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.durations import approximate_duration, describe_duration, format_duration
-from sos.cli.quantities import DURATION_S, PAST_TIME_S
+from sos.cli.quantities import DURATION_S, PAST_TIME
 from sos.config.drive_paths import expand_paths
 from sos.config.environment_file import doubtful_lines, parse_assignments
 from sos.config.loader import load
@@ -26,7 +26,7 @@ def _central_european_time():
 
 @pytest.mark.parametrize("text", ["90m", "1h30m", "30m1h", "1h 30m", "1 Hour, 30 Mins", "5400s"])
 def test_spellings_of_a_duration_agree(text):
-    assert DURATION_S(text) == -PAST_TIME_S(f"{text} ago") == 5400
+    assert DURATION_S(text) == PAST_TIME(f"{text} ago").age_s == 5400
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_printed_durations_can_be_typed():
     ],
 )
 def test_spellings_of_a_time_agree(text):
-    assert PAST_TIME_S(text) == datetime(2026, 3, 4, 8, 30, tzinfo=UTC).timestamp()
+    assert PAST_TIME(text).unix_s == datetime(2026, 3, 4, 8, 30, tzinfo=UTC).timestamp()
 
 
 @pytest.mark.parametrize(
@@ -81,14 +81,15 @@ def test_spellings_of_a_time_agree(text):
 )
 def test_ambiguous_time_is_refused(rest):
     with pytest.raises(BadParameter):
-        PAST_TIME_S(f"2026-03-04{rest}")
+        PAST_TIME(f"2026-03-04{rest}")
     assert parse_iso_ms(f"2026-03-04{rest}") is None
 
 
 def test_zone_name_selects_one_of_a_repeated_hour():
-    assert PAST_TIME_S("2026-10-25 02:30 CET") - PAST_TIME_S("2026-10-25 02:30 CEST") == 3600
+    winter, summer = (PAST_TIME(f"2026-10-25 02:30 {zone}").unix_s for zone in ("CET", "CEST"))
+    assert winter - summer == 3600
     with pytest.raises(BadParameter, match="clocks changed"):
-        PAST_TIME_S("2026-10-25 02:30")
+        PAST_TIME("2026-10-25 02:30")
 
 
 def test_ranges_leave_existing_paths_their_meaning(tmp_path, monkeypatch):
