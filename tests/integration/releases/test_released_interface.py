@@ -6,8 +6,15 @@ import pytest
 
 from tests.support.release.interface.coverage import unobserved
 from tests.support.release.interface.facts import pinned, shape, with_implied
+from tests.support.release.interface.manual import is_shown, names_in
 from tests.support.release.interface.observer import command_server
 from tests.support.release.interface.parts import SCENARIOS, WITHOUT_NODES, observe_scenario
+
+# The manual names no field of these outputs.
+UNDOCUMENTED = [
+    f"JSON output of sos {command}"
+    for command in ("group create", "group show", "role create", "role show", "user show")
+]
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +42,7 @@ class TestWithoutNodes:
     def test_everything_released_is_observed_by_some_case(self):
         checked = set().union(*map(pinned, [*WITHOUT_NODES, *SCENARIOS]))
         assert checked == pinned()
-        assert unobserved(checked) == []
+        assert unobserved(checked) == UNDOCUMENTED
 
     @pytest.mark.parametrize(
         ("dropped", "gap"),
@@ -50,7 +57,14 @@ class TestWithoutNodes:
         ids=["route", "minio", "action", "setting", "command", "empty-list"],
     )
     def test_a_missing_observation_is_reported(self, dropped, gap):
-        assert unobserved({fact for fact in pinned() if not fact.startswith(dropped)}) == [gap]
+        gaps = unobserved({fact for fact in pinned() if not fact.startswith(dropped)})
+        assert set(gaps) == {gap, *UNDOCUMENTED}
+
+    def test_only_the_fields_and_events_of_the_manual_are_pinned(self):
+        names = names_in("The event `a.b` and the field `rows[].size`, but not a.c or note.")
+        shown = ["event a.b", "json GET /x $.rows[].size: integer", "flag sos x --y"]
+        others = ["event a.c", "json GET /x $.rows[].note", "reply GET /x $.note.size: integer"]
+        assert [fact for fact in shown + others if is_shown(fact, names)] == shown
 
     def test_only_an_addition_keeps_a_shape(self):
         def is_kept(*rows):

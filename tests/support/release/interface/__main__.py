@@ -1,8 +1,8 @@
 """Pins the interface of a release: ``python -m tests.support.release.interface COMMIT``.
 
-The command runs today's scenarios on the package of COMMIT. It never drops a fact, so earlier
-releases stay pinned. It writes nothing if the release has a route, a command or a setting that no
-scenario uses, or if two runs of a scenario differ.
+The command runs today's scenarios on the package of COMMIT. It replaces the pinned facts by those
+that the manual of COMMIT shows. It writes nothing if the release has a route, a command or a
+setting that no scenario uses, or if two runs of a scenario differ.
 
 - For ``not observed``: Use the route, IAM action or command in a scenario, with its lists and
   optional fields filled. Add a setting to ``settings.py``.
@@ -22,8 +22,11 @@ from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.releases import checkout
 from tests.support.release.interface.coverage import unobserved
 from tests.support.release.interface.facts import pin, pinned, with_implied
+from tests.support.release.interface.manual import is_shown, manual_at, names_in
 from tests.support.release.interface.observer import command_server
 from tests.support.release.interface.parts import SCENARIOS, WITHOUT_NODES, observe_scenario
+
+_MANUAL = "manual.md"
 
 
 def record_commit(commit):
@@ -31,6 +34,7 @@ def record_commit(commit):
     with tempfile.TemporaryDirectory() as directory:
         tree = checkout(commit, Path(directory))
         (tree / "tests").symlink_to(REPOSITORY / "tests")
+        (tree / _MANUAL).write_text(manual_at(commit))
         program = f"from {__spec__.name} import record; record()"
         return subprocess.run([sys.executable, "-c", program], cwd=tree, check=False).returncode
 
@@ -48,10 +52,9 @@ def record():
     problems += [f"not observed: {gap}" for gap in unobserved(set().union(*parts.values()))]
     if problems:
         sys.exit("\n".join([*problems, "Nothing was written. Extend or correct the scenarios."]))
-    before = pinned()
-    for name, facts in parts.items():
-        pin(name, facts)
-    sys.stdout.write(f"Pinned {len(pinned() - before)} new facts of SOS {sos.__version__}.\n")
+    names = names_in(Path(_MANUAL).read_text())
+    pin({part: {fact for fact in parts[part] if is_shown(fact, names)} for part in parts})
+    sys.stdout.write(f"Pinned {len(pinned())} facts of SOS {sos.__version__}.\n")
 
 
 def _observe(name, commands):

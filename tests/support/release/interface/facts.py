@@ -5,7 +5,7 @@ from pathlib import Path
 
 _PINNED = Path(__file__).with_name("pinned")
 _HEADER = """\
-# The released interface of SOS, one fact per line. Never remove a line.
+# What the manual of the last release shows, one fact per line. Each must still hold.
 # Written by `python -m tests.support.release.interface COMMIT`.
 # A JSON path without a type must be present, but its value was null or depends on timing.
 """
@@ -85,8 +85,12 @@ def pinned(part="*"):
     return {line for line in lines if line and line[0] != "#"}
 
 
-def pin(part, facts):
-    """Add to the file of ``part`` those facts that no file implies yet."""
-    facts = pinned(part) | (facts - with_implied(pinned()))
-    facts -= {fact.rpartition(": ")[0] for fact in facts if fact.startswith("json ")}
-    (_PINNED / f"{part}.txt").write_text(_HEADER + "".join(f"{fact}\n" for fact in sorted(facts)))
+def pin(parts):
+    """Replace the pinned facts. A fact goes to the file of the first part that implies it."""
+    implied = set()
+    for part, observed in parts.items():
+        facts = observed - implied
+        implied |= with_implied(facts)
+        facts -= {fact.rpartition(": ")[0] for fact in facts if fact.startswith("json ")}
+        lines = "".join(f"{fact}\n" for fact in sorted(facts))
+        (_PINNED / f"{part}.txt").write_text(_HEADER + lines)
