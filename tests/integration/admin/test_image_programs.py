@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.cluster import shell
 from tests.support.s3.endpoint import serve
 
 PROGRAMS = Path(__file__).parents[3] / "deploy" / "bin"
@@ -122,6 +123,12 @@ def start_minio_target(tmp_path, environment):
 )
 def test_minio_target_runs_minio_or_a_program(start_minio_target, given, passed):
     assert start_minio_target(*given).stdout.splitlines() == passed
+
+
+def test_root_keys_for_the_alias_follow_minios_variables(tmp_path):
+    (tmp_path / "password").write_text("two words\n")
+    variables = {"MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD_FILE": tmp_path / "password"}
+    assert shell.run("minio root-keys", default_port=0, **variables).out == "admin\ntwo words\n"
 
 
 @pytest.mark.parametrize(

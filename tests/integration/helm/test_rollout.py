@@ -8,6 +8,7 @@ from sos.cli.helm.rollout import NotYet, Pod, next_pod
 from tests.support.cluster.helm import Kubelet, find, render
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import refusal, run, run_json, s3_client
+from tests.support.samples.cluster_status import cluster_status
 
 MEMBERS = ("voter-0", "voter-1", "voter-2", "storage-0")
 VALUES = {
@@ -46,6 +47,12 @@ def test_without_an_answer_pods_are_replaced_only_if_none_serves():
     assert next_pod(pods(unready=MEMBERS), []).member == "storage-0"
     with pytest.raises(NotYet, match="no voter serves"):
         next_pod(pods(unready=MEMBERS[1:]), [])
+
+
+def test_no_pod_is_replaced_below_the_level_from_which_a_new_pod_serves(monkeypatch):
+    monkeypatch.setattr("sos.cli.helm.rollout.fetch", lambda *_, **__: cluster_status(level=20))
+    with pytest.raises(NotYet, match=r"only from feature level 21: run `sos cluster raise-level`"):
+        next_pod(pods(), [None])
 
 
 @pytest.mark.timeout(600)

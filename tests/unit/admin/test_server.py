@@ -191,9 +191,8 @@ class Restarting(Core):
         return request or "00ff"
 
     def scrub_states(self) -> list[dict[str, Any]]:
-        request = "00ff" if len(self.asked) > self._restarts else None
-        row = {"name": "n1", "node": "n1@1", "age_s": 0.0, "is_done": True}
-        return [row | {"request": request, "requests": [request]}]
+        requests = ["00ff"] if len(self.asked) > self._restarts else []
+        return [{"name": "n1", "node": "n1@1", "age_s": 0.0, "requests": requests, "is_done": True}]
 
 
 @pytest.mark.parametrize(("restarts", "code"), [(1, 0), (2, 1)])

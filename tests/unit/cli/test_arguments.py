@@ -14,6 +14,7 @@ from sos.cli import quantities
 from sos.cli.buckets.arguments import KEY_TEXT, Bucket
 from sos.cli.commands import sos
 from sos.cli.completion.kinds import Name, Names
+from sos.cli.completion.request import answer
 from sos.cli.node_options import NodeCommand
 from sos.cli.repetition import OneValueOption
 from sos.cli.target.flags import admin_option_of
@@ -264,12 +265,9 @@ def test_the_manual_lists_every_flag_that_refuses_a_second_value():
             ), (path, flag)
 
 
-def test_completion_continues_after_a_conflict():
-    variables = {
-        "_SOS_COMPLETE": "zsh",
-        "_SOS_BEFORE": "sos user create --access read --access write --no-k",
-    }
-    assert "--no-key" in shell.run("", default_port=0, **variables).out
+def test_completion_continues_after_a_conflict(monkeypatch):
+    monkeypatch.setenv("_SOS_BEFORE", "sos user create --access read --access write --no-k")
+    assert b"--no-key" in answer(sos, "zsh")
 
 
 def test_a_script_of_click_gets_advice_and_no_completion():

@@ -27,7 +27,8 @@ WITHOUT_TARGET = {
     *("minio plan", "minio cleanup"),  # Only their drives select the store.
     *("backup list", "backup prune", "backup verify"),  # They use only the destination.
     *("bench", "prove"),  # They take the endpoints of any store as arguments.
-    *("completion", "help", "version"),
+    *("completion", "help", "version", "minio root-keys"),
+    *("helm provision", "helm rollout"),  # The chart names their nodes, and has no directory.
     "restore",  # It needs a real backup, so test_restored_copy.py covers it.
 }
 # Values for the required parameters that do not accept "abc".
