@@ -202,7 +202,8 @@ def _apply_bucket(admin: Address, api: SnapshotApi, bucket: Bucket) -> None:
 def _allow_anonymous(api: SnapshotApi, actions: Sequence[str]) -> None:
     """Replace the chart's statement in the bucket policy, and keep all others."""
     stored = _read_setting(api, "policy")
-    policy = json.loads(stored) if stored else {"Version": POLICY_VERSION, "Statement": []}
+    empty = {"Version": POLICY_VERSION, "Statement": []}
+    policy: JsonObject = json.loads(stored) if stored else empty
     old = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
     new = [statement for statement in old if statement.get("Sid") != _STATEMENT_ID]
     if actions:

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from sos.admin.messages import JsonObject
 from sos.base.errors import SosError
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SERVED_MIN
 from sos.cli.operations.member import reasons_to_keep_running
 from sos.cli.operations.status import fetch
 from sos.cli.options import DIRECTORY, TRIMMED
@@ -129,9 +129,9 @@ def require_may_stop(pod: Pod, admins: Sequence[Address]) -> None:
 
 def _require_level(status: ClusterStatus) -> None:
     """Raise NotYet if a new pod would not serve beside the others."""
-    if (status.level or 0) < LEVEL_TRUSTED_TIME:
+    if (status.level or 0) < LEVEL_SERVED_MIN:
         raise NotYet(
-            f"pods are replaced one at a time only from feature level {LEVEL_TRUSTED_TIME}: run "
+            f"pods are replaced one at a time only from feature level {LEVEL_SERVED_MIN}: run "
             "`sos cluster raise-level` in a pod of 0.9.0, or delete all pods at once"
         )
 

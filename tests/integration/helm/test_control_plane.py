@@ -8,8 +8,10 @@ import shutil
 
 import pytest
 
+from sos import __version__
+from sos.cli.operations.status import fetch
 from tests.support.cluster.control_plane import ControlPlane, wait
-from tests.support.cluster.helm import CHART, Kubelet, find, helm
+from tests.support.cluster.helm import CHART, Kubelet, find, helm, released_chart
 from tests.support.cluster.nodes import Cluster, free_ports
 from tests.support.cluster.operator import s3_client
 
@@ -143,3 +145,21 @@ def test_data_and_secrets_stay_available_through_upgrades(release):
     assert release.helm("uninstall", "sos").returncode == 0
     release.apply(*upgrade, values=VALUES)
     assert release.secrets() == secrets
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not shutil.which("micromamba"), reason="needs micromamba, to install etcd")
+@pytest.mark.timeout(1800)
+def test_upgrade_from_the_released_chart_has_a_way_back(release, tmp_path):
+    def run_jobs(version, *words, values=None):
+        release.apply(*words, values=values)
+        release.run_until_logged("all 4 pods are up to date")
+        done = release.kubelet.run(find(release.kubelet.resources, "Job", "sos-provision-.*"))
+        assert done.returncode == 0, done.stderr
+        release.read_and_write()
+        admins = map(release.kubelet.admin, release.kubelet.pods)
+        assert {fetch(admin)["version"] for admin in admins} == {version}
+
+    run_jobs("0.9.0", "install", "sos", released_chart(tmp_path), values=VALUES)
+    run_jobs(__version__, "upgrade", "sos", CHART, "--reuse-values")
+    run_jobs("0.9.0", "rollback", "sos")

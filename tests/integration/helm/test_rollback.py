@@ -2,16 +2,13 @@
 
 import re
 import shutil
-import subprocess
 
 import pytest
 
-from sos import __version__
 from tests.support.cluster.control_plane import ControlPlane
-from tests.support.cluster.helm import CHART, Kubelet, find, helm, render
-from tests.support.cluster.nodes import REPOSITORY, Cluster, free_ports
+from tests.support.cluster.helm import CHART, Kubelet, find, helm, released_chart, render
+from tests.support.cluster.nodes import Cluster, free_ports
 from tests.support.cluster.operator import s3_client
-from tests.support.cluster.releases import RELEASE_0_9_0
 from tests.support.s3.minio import outcome
 
 pytestmark = [
@@ -26,14 +23,6 @@ def plane(tmp_path_factory):
     with ControlPlane(tmp_path_factory.mktemp("plane"), free_ports(3)) as plane:
         plane.start()
         yield plane
-
-
-@pytest.fixture(scope="module")
-def released_chart(tmp_path_factory):
-    path = tmp_path_factory.mktemp("released") / "sos.tgz"
-    tree = f"{RELEASE_0_9_0}:deploy/helm"
-    subprocess.run(["git", "archive", "--output", path, tree, "sos"], cwd=REPOSITORY, check=True)
-    return path
 
 
 class Release:
@@ -92,29 +81,6 @@ def test_rollback_is_refused_until_the_nodes_are_removed(plane):
     assert release.sizes() == []
 
 
-def test_rollback_to_the_released_chart_runs_its_scripts_in_its_image(plane, released_chart):
-    release = Release(plane, "changed")
-
-    def images():
-        pods = [
-            job["spec"]["template"]["spec"] for job in release.resources("Job", "apis/batch/v1")
-        ]
-        return [pod["containers"][0]["image"].rpartition(":")[2] for pod in pods]
-
-    release.upgrade(1, released_chart, blobReplicas=2, users=app("old-password"))
-    release.upgrade(1, blobReplicas=3, users=app("new-password"))
-    assert images() == [__version__] * 2
-
-    release.helm("rollback", "1")
-    assert images() == ["0.9.0"] * 2
-    assert "rollout.py" in find(release.resources("ConfigMap"), "ConfigMap", ".*-rollout")["data"]
-    assert "provision.py" in find(release.resources("Secret"), "Secret", ".*-provision")["data"]
-
-    release.upgrade(2)
-    release.helm("rollback", "1", error="holds-data")
-    assert release.sizes() == [3, 2]
-
-
 @pytest.mark.parametrize("flag", ["--cleanup-on-fail", "--rollback-on-failure"])
 def test_failed_growth_keeps_its_nodes_until_they_are_removed(plane, flag):
     release = Release(plane, f"new{flag}")
@@ -144,6 +110,17 @@ def test_cleanup_after_a_failure_keeps_the_first_storage_nodes(plane, server_sid
     elif then == "shrink":
         release.upgrade(0, shrinks=True)
         assert release.sizes() == [3]
+    release.helm("uninstall")
+    assert release.sizes() == []
+
+
+def test_rollback_to_the_released_chart_is_guarded(plane, tmp_path):
+    release = Release(plane, "released")
+    release.upgrade(1, released_chart(tmp_path))
+    release.upgrade(2)
+
+    release.helm("rollback", "1", error="holds-data")
+    assert release.sizes() == [3, 2]
     release.helm("uninstall")
     assert release.sizes() == []
 

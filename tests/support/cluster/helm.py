@@ -7,12 +7,14 @@ import re
 import subprocess
 import sys
 import tempfile
+from pathlib import Path
 
 import pytest
 import yaml
 
 from sos.admin.endpoint import AdminEndpoint, client_context
 from tests.support.cluster.nodes import REPOSITORY
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 
 with pytest.MonkeyPatch.context() as patch:
     patch.syspath_prepend(REPOSITORY / "scripts")
@@ -44,6 +46,14 @@ def render(values, release="sos", chart=CHART):
     done = helm("template", release, chart, values=values)
     assert done.returncode == 0, done.stderr
     return [resource for resource in yaml.safe_load_all(done.stdout) if resource]
+
+
+def released_chart(directory):
+    """Return an archive of the last release's chart."""
+    path = directory / "sos.tgz"
+    tree = f"{RELEASE_0_9_0}:deploy/helm"
+    subprocess.run(["git", "archive", "--output", path, tree, "sos"], cwd=REPOSITORY, check=True)
+    return path
 
 
 def find(resources, kind, pattern=".*"):
@@ -140,11 +150,19 @@ class Kubelet:
                     variables[variable["name"]] = data[key]
                 case _:
                     variables[variable["name"]] = resolve(variable["value"])
-        assert "command" not in container
+        python, *words = *container.get("command", ("python", "-m", "sos")), *container["args"]
+        assert python == "python"
+        image = self._image(container["image"])
         return {
-            "args": [sys.executable, "-m", "sos", *map(resolve, container["args"])],
-            "env": {"PYTHONPATH": str(REPOSITORY), "HOME": replacements["/tmp"], **variables},
+            "args": [sys.executable, "-P", *map(resolve, words)],
+            "env": {"PYTHONPATH": str(image), "HOME": replacements["/tmp"], **variables},
         }
+
+    def _image(self, name):
+        """Return the directory with the package of an image."""
+        if not name.endswith(":0.9.0"):
+            return REPOSITORY
+        return checkout(RELEASE_0_9_0, Path(tempfile.mkdtemp(dir=self.cluster.directory)))
 
     def _addresses(self, host, pod):
         node = self.pods[pod]
@@ -168,4 +186,6 @@ class Kubelet:
                 return {item["path"]: self.secret(name)[item["key"]] for item in items}
             case {"secret": {"secretName": name}}:
                 return self.secret(name)
+            case {"configMap": {"name": name}}:
+                return find(self.resources, "ConfigMap", name)["data"]
         return {}
