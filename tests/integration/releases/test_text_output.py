@@ -1,4 +1,4 @@
-"""The commands describe a node of this release and one of 0.6.0, with one format for times."""
+"""The commands describe a node of this release and one of 0.9.0, with one format for times."""
 
 import re
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.operator import run, s3_client
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.release.upgrades import running_cluster
 
 TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[+-]\d\d:\d\d"
@@ -42,9 +42,9 @@ EXPECTED = {
 }
 
 
-@pytest.mark.parametrize("is_old", [False, True], ids=["this release", "0.6.0"])
+@pytest.mark.parametrize("is_old", [False, True], ids=["this release", "0.9.0"])
 def test_commands_read_the_replies_of_a_node(tmp_path, tmp_path_factory, is_old):
-    tree = checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("old")) if is_old else REPOSITORY
+    tree = checkout(RELEASE_0_9_0, tmp_path_factory.mktemp("old")) if is_old else REPOSITORY
     with running_cluster(tmp_path, tree, count=1) as cluster:
         (node,) = cluster.nodes
         assert "created photos" in run(node, "bucket", "create", "photos").stdout
