@@ -13,7 +13,6 @@ from sos.admin.endpoint import AdminEndpoint
 from sos.admin.fallback_server import CONVERTING_FIELD, HTTPS_FIELD, WAITING_FIELD
 from sos.admin.http_client import AdminConnection, RequestFailed
 from sos.admin.messages import CREDENTIAL_FIELD, JsonObject
-from sos.admin.older_nodes import error_fields
 from sos.admin.operations.codes import Code
 from sos.admin.operations.declaration import Operation
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
@@ -284,6 +283,7 @@ def request_json(
     response = send_request(
         address, method, path, body=body, root_secret_key=root_secret_key, timeout_s=timeout_s
     )
+    check_release(response, address)
     check_own_key(response, address, root_secret_key)
     if root_secret_key and response.code in (Code.UNKNOWN_OPERATION, Code.UNKNOWN_ACTION):
         raise UnknownRoute(
@@ -369,14 +369,21 @@ def challenge_of(response: AdminResponse, address: Address) -> str:
     challenge = response.field("challenge")
     if isinstance(challenge, str) and challenge.isascii() and challenge.isalnum():
         return challenge
-    # The client never falls back to the older signature without a challenge. Any server could
-    # obtain such a signature by claiming to be old, and then replay it.
-    if response.code == Code.UNKNOWN_OPERATION:
-        raise AdminRefused(
-            f"the node at {address} runs an older release: ask an upgraded node, or use "
-            "the `sos` of that release"
-        )
+    check_release(response, address)
     raise not_a_node(address)
+
+
+def check_release(response: AdminResponse, address: Address) -> None:
+    """Raise AdminRefused for an error without a code, which only an older node sends."""
+    if response.status != 200 and response.field("error") and not response.code:
+        raise AdminRefused(f"{response.describe(address)}; {older_node(address)}", response)
+
+
+def older_node(address: Address) -> str:
+    return (
+        f"the node at {address} runs a release before 0.9.0: ask an upgraded node, or use the "
+        "`sos` of that release"
+    )
 
 
 def not_a_node(address: Address) -> AdminRefused:
@@ -388,6 +395,4 @@ def decode_response(status: int, body: bytes) -> AdminResponse:
         document = json.loads(body)
     except ValueError, RecursionError:
         return AdminResponse(status=status, body=body.decode(errors="replace"))
-    if status != 200 and isinstance(document, dict) and "code" not in document:
-        document |= error_fields(status, str(document.get("error")))
     return AdminResponse(status=status, body=document)

@@ -31,8 +31,10 @@ from sos.service.ingest.messages import decode
 from sos.service.mirror.messages import (
     CONTENT_TYPE,
     MESSAGE_BYTES_MAX,
+    PROTOCOL_LEVEL,
     WAIT_S_MAX,
     Buckets,
+    Round,
     sealing_key,
 )
 from sos.shared.signer import Credentials, Signer, encode_query, object_path
@@ -54,7 +56,6 @@ _CAUSES: Final = {
         "keep it from listing or reading"
     ),
     "NoSuchBucket": "the bucket does not exist at the source",
-    "NotImplemented": "the source does not support mirrors: upgrade all of its members",
 }
 
 
@@ -67,6 +68,16 @@ class MirrorError(SosError):
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
         self.code = code
+
+
+class OlderSource(MirrorError):
+    """The source's answer shows that this release cannot follow it."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the source runs a release before 0.9.0: upgrade all of its nodes; a mirror keeps its "
+            "copy until then, and continues by itself"
+        )
 
 
 def mirror_name(view: View, mirror: MirrorRecord) -> str:
@@ -112,7 +123,29 @@ class SourceClient:
         await self._session.close()
 
     async def buckets(self) -> Buckets:
-        return await self.call(Buckets, "GET", "", {"x-skipped": 1})
+        # A source of 0.9.0 names the skipped buckets only on request.
+        offered = await self.call(Buckets, "GET", "", {"x-skipped": 1})
+        if offered.skipped is None:
+            raise OlderSource
+        return offered
+
+    async def describe(self, bucket: str, lineage: str | None = None) -> Round:
+        """Return a round that has only the bucket's description."""
+        # An older source takes a snapshot. The separate, short lease keeps that snapshot from
+        # replacing those of a mirror.
+        arguments: Arguments = {
+            "mirror": "description",
+            "lease-s": 1,
+            "lineage": lineage,
+            "x-describe": 1,
+            "x-level": PROTOCOL_LEVEL,
+        }
+        offer = await self.call(Round, "POST", bucket, arguments)
+        if offer.snapshot:
+            raise OlderSource
+        if offer.description is None:
+            raise MirrorError("the source did not describe the bucket")
+        return offer
 
     async def release(self, bucket: str, mirror: str) -> None:
         """Delete the source's snapshots of one mirror."""

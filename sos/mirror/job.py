@@ -5,7 +5,6 @@ from contextlib import suppress
 from typing import Final
 
 from sos.base.errors import OutcomeUnknown, Unavailable
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.mirror.reads import mirrors
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord, MirrorSource, RecordMirrorContact
 from sos.mirror.link import Link, Target
@@ -76,10 +75,9 @@ async def _record_contacts(target: Target, answered: list[MirrorRecord]) -> None
         and mirror.predates(now_ms)
         and not mirror.has_outdated_rights
     ]
-    if commands and target.catalog.peek(lambda view: view.level()) >= LEVEL_TRUSTED_TIME:
-        with suppress(Unavailable, OutcomeUnknown):  # The next scan tries again.
-            for command in commands:
-                await target.catalog.propose(command)
+    with suppress(Unavailable, OutcomeUnknown):  # The next scan tries again.
+        for command in commands:
+            await target.catalog.propose(command)
 
 
 def _is_outdated(started: MirrorRecord, current: MirrorRecord | None) -> bool:

@@ -14,7 +14,6 @@ from sos.base.limits import KIB, MIB
 from sos.base.timing.clock import Clock
 from sos.blob.rate_limit import average_throttle
 from sos.catalog.schema.mirroring.mirrors import MirrorSource
-from sos.catalog.store.reading.views import View
 from sos.mirror.client import SourceClient
 from sos.service.ingest.messages import WHOLE_BYTES_MAX
 from sos.service.services import Services
@@ -41,11 +40,6 @@ class Target:
         self.clock = clock
         self.writes = asyncio.Semaphore(_WRITES_MAX)
         self.streams = _slots(upload_bytes // _BUDGET_BYTES_PER_STREAM, _STREAMS_MAX)
-
-    @property
-    def supported_level(self) -> int:
-        """The feature level that every member supports."""
-        return max(self.catalog.link.state.reported_level, self.catalog.peek(View.level))
 
 
 class Link:

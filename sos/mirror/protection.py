@@ -65,15 +65,17 @@ def current_differences(
     if not mirror.states or view.bucket(mirror.bucket) is None:
         return []
     sides = _sides(view, mirror)
-    advice = f" Or follow the source: sos mirror set {mirror.bucket} --access source"
-    if mirror.access is MirrorAccess.SOURCE:
-        advice = ""
     current = sides.completed(sides.current())
     source = protection_of(present or mirror.states[-1], mirror.bucket)
-    return [
-        replace(difference, message=f"The mirror is more open now. {difference.message}{advice}")
-        for difference in access_differences(source, current, Consequence.MORE_OPEN)
-    ]
+    return access_differences(source, current, Consequence.MORE_OPEN)
+
+
+def as_current(difference: ProtectionDifference, mirror: MirrorRecord) -> ProtectionDifference:
+    """Word one of the ``current_differences``, so that it is not taken for a planned one."""
+    message = f"The mirror is more open now. {difference.message}"
+    if mirror.access is not MirrorAccess.SOURCE:
+        message += f" Or follow the source: sos mirror set {mirror.bucket} --access source"
+    return replace(difference, message=message)
 
 
 def adoption_differences(view: RowReader, mirror: MirrorRecord) -> list[ProtectionDifference]:
@@ -93,23 +95,21 @@ def plan_promotion(
     mirror: MirrorRecord,
     *,
     allows_namesakes: bool = False,
-    has_level: bool = True,
     present: SourceState | None = None,
     kms_key: KmsKey | None = None,
 ) -> Plan:
     """Plan the promotion of a mirror.
 
-    ``has_level`` says that every member supports feature level 15. With ``kms_key``, the plan
-    also compares the name of this cluster's key with the source's, and keeps ``aws:kms`` objects
-    from anonymous clients as the source does.
+    With ``kms_key``, the plan also compares the name of this cluster's key with the source's, and
+    keeps ``aws:kms`` objects from anonymous clients as the source does.
 
     The bucket gets the settings that the mirror has stored, except for public grants that
     ``present``, a newly fetched state of the source, has withdrawn. The plan compares the result
     with ``present``, or else with the newest stored state.
     """
     sides = _sides(view, mirror)
-    if not (has_level and sides.sources):
-        return _plan(sides, sides.at_level_14(promotes=True), present, kms_key)
+    if not sides.sources:
+        return _plan(sides, sides.own)
     promoted = sides.promoted(allows_namesakes=allows_namesakes)
     steps: list[str] = []
     if present:
@@ -124,10 +124,10 @@ def plan_promotion(
     return plan._replace(changes=plan.changes + steps, differences=plan.differences + withheld)
 
 
-def plan_removal(view: RowReader, mirror: MirrorRecord, *, has_level: bool = True) -> Plan:
+def plan_removal(view: RowReader, mirror: MirrorRecord) -> Plan:
     """Plan the removal of a mirror, which keeps the bucket without promoting it."""
     sides = _sides(view, mirror)
-    plan = _plan(sides, sides.removed() if has_level else sides.at_level_14(promotes=False))
+    plan = _plan(sides, sides.removed())
     # Without a base, the bucket has none of the source's objects, so no difference matters.
     return plan if mirror.base else plan._replace(differences=[])
 

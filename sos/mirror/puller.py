@@ -41,7 +41,7 @@ from sos.mirror.skipped import discovered_state
 from sos.mirror.source_state import lacks_labels, state_of
 from sos.mirror.transfer import Transfer
 from sos.s3.protection.mirrors import description_of
-from sos.service.mirror.messages import WAIT_S_MAX, Page, Round
+from sos.service.mirror.messages import PROTOCOL_LEVEL, WAIT_S_MAX, Page, Round
 from sos.service.mirror.source import cluster_name
 from sos.shared.mirrors import ALL_BUCKETS
 
@@ -138,7 +138,7 @@ class Puller:
             "base": None if base is None else base.position,
             "wait-s": int(max(0, min(due_s, WAIT_S_MAX))),
             "x-revision": self._known_revision(known) or "none",
-            "x-level": self._link.target.supported_level,
+            "x-level": PROTOCOL_LEVEL,
         }
         offer = await self._link.client.call(Round, "POST", mirror.bucket, arguments)
         state = state_of(offer, mirror, self._clock.wall_ms())
@@ -148,7 +148,7 @@ class Puller:
             self._describe_at_s = self._clock.monotonic() + _IDLE_REPORT_S
         # Objects that arrived without their aws:kms labels have not changed at the source since,
         # so only a comparison of all keys finds them.
-        gains_labels = base is not None and lacks_labels(base) and not lacks_labels(state)
+        gains_labels = base is not None and lacks_labels(base)
         is_idle = base is not None and mirror.round is None and base.is_same_snapshot(state)
         if base is not None and is_idle and not gains_labels:
             has_new_settings = (

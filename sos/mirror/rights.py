@@ -30,7 +30,7 @@ from sos.s3.access.reports.holders import (
     all_holders,
     holders_of,
 )
-from sos.s3.protection.identity_rights import kms_digests
+from sos.s3.protection.identity_rights import has_all_actions, kms_digests
 from sos.s3.protection.mirrors import MirrorProtection, failover_facts
 from sos.s3.protection.named_policy import NamedPolicy
 from sos.service.mirror.messages import Layers
@@ -38,13 +38,13 @@ from sos.shared.differences import AspectDifference
 
 # Each correction takes several comparisons, which run on Raft's event loop.
 _CORRECTIONS_MAX: Final = 50
-_OLDER_RELEASE: Final = (
+_OLDER_STATE: Final = (
     "The last round cannot tell which users and keys were revoked or narrowed at the source, "
-    "because a site ran a release before 0.8.0. Upgrade it, or compare `sos user list` and "
-    "`sos key list` at both sites."
+    "because a site ran a release before 0.9.0. Compare `sos user list` and `sos key list` at both "
+    "sites."
 )
 _REPEAT_GRANT: Final = (
-    "A grant from before feature level 21 lacks that right. To add it, raise the level and repeat "
+    "A grant from before feature level 21 lacks that right. To add it, repeat "
     "`sos user add-access` {site}, or the same command of the group or role."
 )
 
@@ -53,8 +53,9 @@ def rights_differences(
     sides: MirrorProtection, result: BucketProtection, state: SourceState
 ) -> Iterator[AspectDifference]:
     """Compare the rights under ``result`` with those in a state of the source."""
-    if (rights := failover_facts(state).rights) is None:
-        yield uncompared(_OLDER_RELEASE)
+    rights = failover_facts(state).rights
+    if rights is None or not has_all_actions(rights):
+        yield uncompared(_OLDER_STATE)
         return
     comparison = RuleComparison(sides, result, state, rights)
     holders = sorted(holders_of(sides.rows, sides.bucket.owner), key=lambda holder: holder.label)
@@ -76,11 +77,6 @@ def rights_differences(
         yield from namesakes.differences(identity)
     for key in keys:  # Keys come after users, because a user's correction can also cover its keys.
         yield from namesakes.differences(key)
-    for abilities, labels in namesakes.uncompared.items():
-        yield uncompared(
-            "The source ran a release before 0.9.0, so it is unknown whether these can also "
-            f"{abilities} there: {', '.join(labels)}. Compare their policies at both sites."
-        )
     if namesakes.with_other_kms_denies:
         yield uncompared_kms(", ".join(namesakes.with_other_kms_denies))
     yield from trust_differences(comparison, holders)
@@ -139,8 +135,6 @@ class _Namesakes:
     """Compares users, roles and keys with those of the same name at the source."""
 
     def __init__(self, comparison: RuleComparison) -> None:
-        # The labels of holders, by their abilities that the source does not report.
-        self.uncompared: dict[str, list[str]] = {}
         self.with_other_kms_denies: list[str] = []  # Labels.
         self._comparison = comparison
         self._searches = 0
@@ -148,7 +142,7 @@ class _Namesakes:
         self._corrected: dict[str, IdentityRecord] = {}
 
     def differences(self, holder: IdentityHolder | KeyHolder) -> Iterator[AspectDifference]:
-        """Yield the differences of one holder. A partly compared holder joins ``uncompared``."""
+        """Yield the differences of one holder, except those in ``with_other_kms_denies``."""
         comparison = self._comparison
         digest = holder_digest(holder.label)
         original = comparison.originals.get(digest)
@@ -162,8 +156,6 @@ class _Namesakes:
             yield from self._changed(holder, here, comparison.there(holder, original.layers))
             if kms_digests(here) != kms_digests(original.layers) and comparison.abilities(here):
                 self.with_other_kms_denies.append(holder.label)
-            if unreported := comparison.uncompared_abilities(here):
-                self.uncompared.setdefault(unreported, []).append(holder.label)
             if comparison.outlasts_original(holder) and comparison.abilities(here):
                 text = f"The {holder.label} stays valid here after it expires at the source."
                 yield more_open(f"{text} By then, run `{self._revocation_command(holder)}`.")

@@ -5,7 +5,6 @@ that this cluster will have, because the differences between the two bucket poli
 separately.
 """
 
-from collections.abc import Iterator
 from typing import Final
 
 from sos.catalog.schema.buckets.protection import BucketProtection
@@ -23,11 +22,9 @@ from sos.s3.protection.excess_rights import excess_actions
 from sos.s3.protection.identity_rights import (
     COMPARED_ACTIONS,
     LIST_UPLOADS,
-    NEWER_ACTIONS,
     PREFIX_HISTORY,
     RuleReader,
     make_rule,
-    slashless_layers,
     uploads_by_prefix,
 )
 from sos.s3.protection.mirrors import (
@@ -41,7 +38,7 @@ from sos.service.mirror.messages import Layers, Rule, SourceRights
 from sos.shared.differences import UNCOMPARED_RIGHTS, AspectDifference, Consequence
 
 NO_SESSIONS: Final = (
-    "A site ran a release before 0.9.0, or the mirror's key may not list the source's issuers"
+    "The mirror's key may not list the source's issuers, or the last round did not store them"
 )
 READ_PREFIX_HISTORY: Final = "read the history of a prefix"
 _VERBS: Final = {LIST: "list", GET: "read", PUT: "write", DELETE: "delete"}
@@ -69,10 +66,7 @@ class RuleComparison:
         self.rights = rights
         self.own_key = f"key {sides.mirror.source.access_key}"  # The label of the mirror's key.
         self._state = state
-        # Appending these keeps the positions of the bits of the source's actions.
-        unsent = (action for action in NEWER_ACTIONS if action not in rights.actions)
-        self._actions = (*rights.actions, *unsent)
-        self._sent = (1 << len(rights.actions)) - 1
+        self._actions = rights.actions
         self._listing_uploads = sum(
             1 << bit for bit, action in enumerate(self._actions) if action == LIST_UPLOADS
         )
@@ -84,7 +78,7 @@ class RuleComparison:
         self.account_flags = ["--account", result.owner_name] if sides.bucket.owner else []
         self._drops_slash_here = BucketSetting.LEADING_SLASH in result.documents
         source = protection_of(state, result.bucket)
-        self.drops_slash_there = BucketSetting.LEADING_SLASH in source.documents
+        self._drops_slash_there = BucketSetting.LEADING_SLASH in source.documents
         self.reader = RuleReader(
             sides.rows, sides.bucket, self._actions, drops_leading_slash=self._drops_slash_here
         )
@@ -109,22 +103,18 @@ class RuleComparison:
 
     def there(self, holder: Holder, sent: Layers) -> Layers:
         """Return the layers of the holder's namesake, plus the bucket's policy and ACL."""
-        # A source without session rights may run 0.8.0, which does not widen its rules.
-        if self.drops_slash_there and self.sessions is None:
-            sent = slashless_layers(sent)
         of_bucket = self.reader.of_bucket(self.policy, self.reader.principal(holder))
         return _with_bucket_rules(sent, of_bucket + self._of_acl)
 
     def only_here(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``here`` allows, or ""."""
-        here, there = uploads_by_prefix(self._comparable(here), there, self._listing_uploads)
-        mask = excess_actions(here, there, has_slash_keys=not self._drops_slash_here)
-        return self._verbs(mask and mask & self._sent)
+        here, there = uploads_by_prefix(here, there, self._listing_uploads)
+        return self._verbs(excess_actions(here, there, has_slash_keys=not self._drops_slash_here))
 
     def only_there(self, here: Layers, there: Layers) -> str:
         """Return verbs for what only ``there`` allows, or ""."""
-        here, there = uploads_by_prefix(self._comparable(here), there, self._listing_uploads)
-        return self._verbs(excess_actions(there, here, has_slash_keys=not self.drops_slash_there))
+        here, there = uploads_by_prefix(here, there, self._listing_uploads)
+        return self._verbs(excess_actions(there, here, has_slash_keys=not self._drops_slash_there))
 
     def abilities(self, here: Layers) -> str:
         """Return verbs for what ``here`` allows beyond the rights of anonymous callers, or ""."""
@@ -136,16 +126,6 @@ class RuleComparison:
         if mask is None:
             return False
         return self._actions_in(mask).intersection(COMPARED_ACTIONS) == {MIRROR_BUCKET}
-
-    def uncompared_abilities(self, here: Layers) -> str:
-        """Return verbs for what ``here`` allows and the source's release does not report, or ""."""
-        if self._comparable(here) == here:
-            return ""
-        mask = excess_actions(here, self.public)
-        if mask is None:
-            return self._verbs(None)
-        found = self._actions_in(mask)
-        return ", ".join(_newer_verbs(found - set(self.rights.actions), all_allowed=found))
 
     def has_expired_here(self, holder: Holder) -> bool:
         """Whether the holder had expired, by this site's clock, when the state was received."""
@@ -163,15 +143,6 @@ class RuleComparison:
             return False
         return not 0 < _expires_ms(holder) <= original.expires_ms + _EXPIRY_TOLERANCE_MS
 
-    def _comparable(self, here: Layers) -> Layers:
-        """Drop the rules whose actions are all unreported by the source."""
-        if self._actions == self.rights.actions:
-            return here
-        return tuple(
-            tuple(rule for rule in layer if int.from_bytes(rule.actions, "little") & self._sent)
-            for layer in here
-        )
-
     def _beyond_public(self, here: Layers) -> int | None:
         return excess_actions(here, self.public, has_slash_keys=not self._drops_slash_here)
 
@@ -185,19 +156,16 @@ class RuleComparison:
         verbs = [verb for action, verb in _VERBS.items() if action in found]
         if verbs:
             return ", ".join(verbs)
-        verbs = list(_newer_verbs(found, all_allowed=found))
-        if actions := sorted(found.intersection(COMPARED_ACTIONS).difference(NEWER_ACTIONS)):
+        if not found.isdisjoint(GRANTING_ACTIONS):
+            verbs.append("grant rights")
+        # The history of the whole bucket includes that of each prefix.
+        if PREFIX_HISTORY in found and READ_SNAPSHOT not in found:
+            verbs.append(READ_PREFIX_HISTORY)
+        others = found.intersection(COMPARED_ACTIONS) - {*GRANTING_ACTIONS, PREFIX_HISTORY}
+        if actions := sorted(others):
             rest = " and more" if actions[_ACTIONS_SHOWN_MAX:] else ""
             verbs.append(f"use {', '.join(actions[:_ACTIONS_SHOWN_MAX])}{rest}")
         return ", ".join(verbs)
-
-
-def _newer_verbs(actions: set[str], *, all_allowed: set[str]) -> Iterator[str]:
-    if not actions.isdisjoint(GRANTING_ACTIONS):
-        yield "grant rights"
-    # The history of the whole bucket includes that of each prefix.
-    if PREFIX_HISTORY in actions and READ_SNAPSHOT not in all_allowed:
-        yield READ_PREFIX_HISTORY
 
 
 def _expires_ms(holder: Holder) -> int:

@@ -26,7 +26,7 @@ _TAKEN: Final = (
     "this cluster has its own bucket of that name: copy its objects elsewhere before you delete it "
     "or add it with --adopt"
 )
-_UNKNOWN: Final = "the source has not said which buckets it withholds: upgrade it if it runs 0.6.0"
+_UNKNOWN: Final = "the source has not said which buckets it withholds"
 
 
 class _Discovery(Struct, frozen=True, kw_only=True):
@@ -51,8 +51,6 @@ def discovered_state(
     ]
     if len(skipped) > _STORED_MAX:
         skipped[_STORED_MAX:] = [("", f"only the first {_STORED_MAX:,} are named")]
-    if offered.skipped is None:
-        skipped.append(("", _UNKNOWN))
     deleted = sorted({*search.excluded} - {*offered.names})
     found = encode(_Discovery(skipped=tuple(skipped), deleted=tuple(deleted)))
     return SourceState.of_discovery(found, revision)
@@ -77,5 +75,4 @@ def refusal_of(name: str, offered: Buckets) -> str:
     return (
         f"the source has no bucket {name} that this key may mirror: check the name, and that the "
         "key belongs to the bucket's account and has sos:MirrorBucket on it"
-        + (", and that no Deny keeps it from listing or reading" if offered.skipped is None else "")
     )

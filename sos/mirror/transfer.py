@@ -22,7 +22,6 @@ from sos.base.checksum import crc64nvme
 from sos.base.concurrency import Batcher, task_group
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.errors import Corruption, Unavailable
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.rules.buckets.encryption_default import requires_encryption
 from sos.catalog.rules.mirror.reads import find_body
@@ -40,14 +39,13 @@ from sos.catalog.store.reading.views import View
 from sos.mirror.client import Arguments, MirrorError, mirror_name, quoted
 from sos.mirror.findings import Blocked, Finding, require_accepted
 from sos.mirror.link import Link
-from sos.mirror.source_state import lacks_labels
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_version
 from sos.service.ingest.messages import WHOLE_BYTES_MAX, NewVersion, Status
 from sos.service.ingest.operator import OperatorAuthorization
 from sos.service.mirror.bodies import DIGEST_RANGE_BYTES, HINT_BYTES, range_digest
 from sos.service.mirror.inventory import stored_segments
-from sos.service.mirror.messages import Entry, Page, RangeDigest
+from sos.service.mirror.messages import PROTOCOL_LEVEL, Entry, Page, RangeDigest
 from sos.service.objects.parts import Segment
 from sos.service.objects.server_side_copy import one_piece
 
@@ -131,9 +129,7 @@ class Transfer:
                 await started.put((staging, cursor))
 
     async def _read_page(self, cursor: str, with_bodies: bool) -> Page:
-        # The pages must agree with the round's state, even if a member has been upgraded since.
-        level = None if lacks_labels(self._round.state) else LEVEL_TRUSTED_TIME
-        arguments = {**self._snapshot, "cursor": cursor or None, "x-level": level}
+        arguments = {**self._snapshot, "cursor": cursor or None, "x-level": PROTOCOL_LEVEL}
         if self._mirror.base is not None and not self._round.is_full:
             arguments["base"] = self._mirror.base.position
         elif not with_bodies:

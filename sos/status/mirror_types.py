@@ -58,7 +58,7 @@ class RemoteMirror(Struct, frozen=True, kw_only=True):
     state: str
     lag_s: int | None  # An upper bound. None until the first copy is complete.
     contact_s: int  # The time since the last recorded request.
-    is_confirmed: bool  # Below feature level 15, a first copy looks like a complete one.
+    is_confirmed: bool  # Always true. The commands of 0.9.0 need the field.
     # The public status omits names. It shows each cluster's most urgent mirror, and the number of
     # its mirrors.
     bucket: str = ""
@@ -77,8 +77,7 @@ class RemoteMirror(Struct, frozen=True, kw_only=True):
             facts.append("no complete copy yet")
         else:
             behind = f"at most {approximate_duration(self.lag_s)} behind"
-            lag = behind if self.lag_s else "up to date"
-            facts.append(lag if self.is_confirmed else f"{lag} if its first copy has ended")
+            facts.append(behind if self.lag_s else "up to date")
         if self.state != "silent":
             age, period = map(approximate_duration, (self.contact_s, RENEWAL_S_MAX))
             facts.append(f"last recorded contact {age} ago (recorded every {period})")

@@ -81,10 +81,10 @@ class MirrorRow(TypedDict, total=False):
     bandwidth_bytes_per_s: int
     adopted_snapshot: str | None
     promotion_warnings: list[str]
-    access: str  # 0.6.0 omits this field and the next two.
+    access: str
     has_source_settings: bool
     skipped: list[JsonObject]
-    rights_age_s: int | None  # 0 if they were just fetched. 0.8.0 omits this field.
+    rights_age_s: int | None  # 0 if they were just fetched.
     revision: int
     reached_revision: int
     protection_differences: list[JsonObject]

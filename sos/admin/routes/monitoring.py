@@ -22,7 +22,6 @@ from sos.admin.routing import Call, PublicCall, Scheduling
 from sos.admin.signing import CHALLENGE_PATH
 from sos.admin.stores.converted_keys import converted_key_findings
 from sos.admin.stores.space_findings import space_findings
-from sos.base.features import LEVEL_PROTECTION
 from sos.cluster.reporting.status import leader_rows
 from sos.config.drive_paths import CONVERSION_RECORD
 
@@ -100,10 +99,7 @@ async def list_findings(call: Call, _: NoArguments) -> Response:
     from sos.admin.stores.findings import protection_findings
 
     member = call.stores.member
-    has_level = member.consensus.feature_gate.supported_level() >= LEVEL_PROTECTION
-    findings = await protection_findings(
-        member.store.view, call.stores.buckets.kms_key, has_level=has_level
-    )
+    findings = await protection_findings(member.store.view, call.stores.buckets.kms_key)
     if overlooked := call.stores.overlooked_authority:
         findings += await converted_key_findings(member, overlooked)
     is_converted = await asyncio.to_thread(os.path.exists, member.data / CONVERSION_RECORD)

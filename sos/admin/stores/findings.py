@@ -26,7 +26,7 @@ from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import MirrorAccess
 from sos.catalog.schema.model import BucketRecord, account_number
 from sos.catalog.store.reading.views import View
-from sos.mirror.protection import current_differences, plan_promotion
+from sos.mirror.protection import as_current, current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
@@ -43,15 +43,10 @@ _SHOWN_MAX: Final = 10  # For each runbook.
 _KMS_WORD: Final = "kms-key-id"
 
 
-async def protection_findings(
-    open_view: Callable[[], View], kms_key: KmsKey, *, has_level: bool
-) -> list[Finding]:
-    """Examine this node's catalog. Like the status, that needs no majority.
-
-    ``has_level`` says that every member supports feature level 15.
-    """
+async def protection_findings(open_view: Callable[[], View], kms_key: KmsKey) -> list[Finding]:
+    """Examine this node's catalog. Like the status, that needs no majority."""
     with open_view() as view:
-        checks = [*_checks(view, kms_key, has_level)]
+        checks = [*_checks(view, kms_key)]
     by_runbook: dict[Runbook, list[Finding]] = defaultdict(list)
     for check in checks:
         with open_view() as view:
@@ -61,13 +56,12 @@ async def protection_findings(
     return [finding for alike in by_runbook.values() for finding in _shortened(alike)]
 
 
-def _checks(view: View, kms_key: KmsKey, has_level: bool) -> Iterator[_Check]:
+def _checks(view: View, kms_key: KmsKey) -> Iterator[_Check]:
     """Yield the checks. Each must be short, because it runs on Raft's event loop."""
     yield _check_unmirrored_buckets
     yield _check_unencrypted_mirror_secrets
     yield from (
-        partial(_check_mirror_protection, mirror.bucket, kms_key, has_level)
-        for mirror in mirrors(view)
+        partial(_check_mirror_protection, mirror.bucket, kms_key) for mirror in mirrors(view)
     )
     for policy in (*bucket_policies(view), *identity_policies(view, "Deny")):
         yield partial(_check_denies, policy)
@@ -90,21 +84,20 @@ def _shortened(alike: list[Finding]) -> Iterator[Finding]:
         yield replace(rest[0], what=what)
 
 
-def _check_mirror_protection(
-    name: str, kms_key: KmsKey, has_level: bool, view: View
-) -> Iterator[Finding]:
+def _check_mirror_protection(name: str, kms_key: KmsKey, view: View) -> Iterator[Finding]:
     """Report how a mirror's protection differs from its source's, now and after a promotion."""
     mirror = view.get(MIRRORS, name)
     if mirror is None or name == ALL_BUCKETS or not mirror.states:
         return
     if current := current_differences(view, mirror):
-        what = f"mirror of {name}: {' '.join(difference.message for difference in current)}"
+        messages = (as_current(difference, mirror).message for difference in current)
+        what = f"mirror of {name}: {' '.join(messages)}"
         do = f"correct that, or run `sos mirror set {name} --access own` if it is intended"
         note = strict_note(Runbook.MIRROR_OPEN, what, do)
         if mirror.access is MirrorAccess.OWN:
             note = replace(note, do="nothing, if `--access own` is intended", fails_strict=False)
         yield note
-    if planned := plan_promotion(view, mirror, has_level=has_level, kms_key=kms_key).differences:
+    if planned := plan_promotion(view, mirror, kms_key=kms_key).differences:
         what = (
             f"after a promotion of {name}: {' '.join(difference.message for difference in planned)}"
         )

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from sos.admin.operations.mirrors import MirrorRow, Preview
 from sos.base.errors import Conflict
-from sos.base.features import LEVEL_TEAMS
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.mirror.settings import names_identities
 from sos.catalog.schema.commands import PutBucketSetting
@@ -32,7 +31,6 @@ def plan_for(
     fetched: Fetched | None,
     now_ms: int,
     *,
-    has_level: bool,
     kms_key: KmsKey,
 ) -> tuple[MirrorRow, Handover | None]:
     """Return the fields for the mirror's row, and the handover that they describe.
@@ -43,23 +41,18 @@ def plan_for(
         return {"protection_differences": [], "changes": []}, None
     present = with_overlap(view, mirror, fetched) if isinstance(fetched, SourceState) else None
     if asked.command == "remove":
-        plan = protection.plan_removal(view, mirror, has_level=has_level)
+        plan = protection.plan_removal(view, mirror)
     else:
         plan = protection.plan_promotion(
-            view,
-            mirror,
-            allows_namesakes=asked.allow_namesakes,
-            has_level=has_level,
-            present=present,
-            kms_key=kms_key,
+            view, mirror, allows_namesakes=asked.allow_namesakes, present=present, kms_key=kms_key
         )
     found = protection.adoption_differences(view, mirror) if asked.command == "add" else []
     planned = plan.differences
     if asked.command in ("add", "verify"):
         current = protection.current_differences(view, mirror, present)
-        found += current
+        found += [protection.as_current(difference, mirror) for difference in current]
         # A difference that exists now and outlasts a promotion is reported once.
-        planned = [row for row in planned if not any(row.message in now.message for now in current)]
+        planned = [difference for difference in planned if difference not in current]
     if (
         mirror.states
         and not isinstance(fetched, SourceState)
@@ -67,10 +60,9 @@ def plan_for(
     ):
         found += in_bucket(mirror.bucket, [age])
     differences = [difference.as_json() for difference in found + planned]
-    handover = plan.handover
-    if view.level() >= LEVEL_TEAMS:  # A failover must not rule out a downgrade for this record.
-        inherited = protection.inherited_denies(view, mirror, plan)
-        handover = replace(handover, inherited_denies=inherited)
+    handover = replace(
+        plan.handover, inherited_denies=protection.inherited_denies(view, mirror, plan)
+    )
     report: MirrorRow = {"protection_differences": differences, "changes": plan.changes}
     if present:
         report["rights_age_s"] = 0
@@ -102,7 +94,7 @@ def merge_former_denies(view: View, mirror: MirrorRecord) -> PutBucketSetting | 
 
 
 def promotion_warnings(view: View, mirror: MirrorRecord) -> Iterator[str]:
-    """Yield the warnings that need no plan, for polled rows and for the commands of 0.6.0."""
+    """Yield the warnings that need no plan, which is too costly for a polled row."""
     name = mirror.bucket
     policy = mirror.settings.get(BucketSetting.POLICY)
     if mirror.base is None or (bucket := view.bucket(name)) is None:

@@ -17,14 +17,11 @@ from sos.admin.operations.mirrors import Connection, MirrorReply, MirrorRow, Pre
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.admin.stores.mirror_plans import merge_former_denies, plan_for, promotion_warnings
 from sos.base.crypto.key_wrapping import WrappedKey
-from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
-from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
+from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.kms_key import KmsKey
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.mirror.reads import mirrors
-from sos.catalog.schema.backups import LifecyclePause, PauseReason
-from sos.catalog.schema.commands import PauseLifecycle
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import (
     MIRRORS_MAX,
@@ -42,8 +39,8 @@ from sos.catalog.store.reading.views import View
 from sos.cluster.local_member import LocalMember
 from sos.cluster.monitors.mirrors import mirror_status
 from sos.cluster.monitors.remote_mirrors import remote_mirrors
-from sos.mirror.client import MirrorError, SourceClient, mirror_name, operator_client
-from sos.mirror.present_rights import Fetched, fetch_rights, invalidation_of, rights_age_s
+from sos.mirror.client import MirrorError, OlderSource, SourceClient, mirror_name, operator_client
+from sos.mirror.present_rights import Fetched, fetch_rights, rights_age_s
 from sos.mirror.skipped import discovered_state, refusal_of, skipped_buckets
 from sos.net.trust import context_trusting
 from sos.service.mirror.messages import Buckets
@@ -80,7 +77,6 @@ class Mirrors:
         self._master_keys = member.master_keys
         self._catalog = OperatorCatalog(member)
         self._store = member.store
-        self._gate = member.consensus.feature_gate
         self._clock = clock
 
     async def describe(self, name: str) -> MirrorReply:
@@ -121,13 +117,7 @@ class Mirrors:
             adopts=adopts,
             access=_access(change) or MirrorAccess.SOURCE,
         )
-        try:
-            refused = await self._propose([first])
-        except FeatureNotEnabled:
-            if change.access == "source":
-                raise
-            first = replace(first, access=None)  # The differences show what that leaves open.
-            refused = await self._propose([first])
+        refused = await self._propose([first])
         if refused.get(name) is Rejection.MASTER_KEY_NOT_IN_USE:
             # Another key became current after the secret was sealed. The view waits for that key.
             with await self._catalog.view():
@@ -195,16 +185,12 @@ class Mirrors:
         """Raise the revision, which makes the leader ask the source again."""
         with await self._catalog.view() as view:
             selected = _select(view, name)
-        if is_paused is False and self._gate.applied_level() < LEVEL_TRUSTED_TIME:
-            # A rejection means that the mirror has ended, or that it has another base by now.
-            await self._propose([*filter(None, map(invalidation_of, selected))])
         names = [mirror.bucket for mirror in selected]
         commands = [ChangeMirror(bucket=bucket, is_paused=is_paused) for bucket in names]
         return await self._outcome(name, set(names), await self._propose(commands))
 
     async def preview(self, asked: Preview) -> MirrorReply:
-        has_level = self._gate.supported_level() >= LEVEL_PROTECTION
-        rows, _ = await self._plan(asked, await self._present_rights(asked), has_level=has_level)
+        rows, _ = await self._plan(asked, await self._present_rights(asked))
         return {"mirrors": [*rows.values()]}
 
     async def _present_rights(self, asked: Preview) -> dict[int, Fetched]:
@@ -212,15 +198,12 @@ class Mirrors:
         if not (asked.fetch_rights or asked.command == "promote"):
             return {}
         with await self._catalog.view() as view:
-            named = [
-                (mirror, mirror_name(view, mirror))
-                for mirror in _select(view, asked.bucket)
-                if mirror.bucket != ALL_BUCKETS and mirror.states
-            ]
-        return await fetch_rights(named, self._master_keys.wrapper, self._clock)
+            selected = _select(view, asked.bucket)
+        known = [mirror for mirror in selected if mirror.bucket != ALL_BUCKETS and mirror.states]
+        return await fetch_rights(known, self._master_keys.wrapper, self._clock)
 
     async def _plan(
-        self, asked: Preview, fetched: dict[int, Fetched], *, has_level: bool
+        self, asked: Preview, fetched: dict[int, Fetched]
     ) -> tuple[dict[MirrorRecord, MirrorRow], dict[str, Handover | None]]:
         """Return the row of each mirror with its report, and the handovers by bucket."""
         rows = {}
@@ -237,7 +220,6 @@ class Mirrors:
                         asked,
                         fetched.get(mirror.mirror_id),
                         self._clock.wall_ms(),
-                        has_level=has_level,
                         kms_key=self._kms_key,
                     )
                     rows[mirror] = self._row(view, mirror) | report
@@ -246,7 +228,11 @@ class Mirrors:
     async def end(self, asked: Preview) -> MirrorReply:
         """Promote or remove mirrors. Those that are changing now are listed in ``busy``."""
         name = asked.bucket
-        rows, refused = await self._hand_over(asked)
+        rows, handovers = await self._plan(asked, await self._present_rights(asked))
+        end = partial(EndMirror, promotes=asked.command == "promote", now_ms=self._clock.wall_ms())
+        refused = await self._propose(
+            [end(bucket=bucket, handover=handover) for bucket, handover in handovers.items()]
+        )
         ended = [mirror for mirror in rows if mirror.bucket not in refused]
         with self._store.view() as view:
             ids = {
@@ -258,32 +244,6 @@ class Mirrors:
         busy = [bucket for bucket, why in refused.items() if why in _TRANSIENT]
         final = {bucket: why for bucket, why in refused.items() if bucket not in busy}
         return _document(name, [rows[mirror] for mirror in ended], final) | {"busy": busy}
-
-    async def _hand_over(
-        self, asked: Preview
-    ) -> tuple[dict[MirrorRecord, MirrorRow], dict[str, Rejection]]:
-        """End the mirrors, and return their rows and the rejections by bucket.
-
-        The feature level is raised only if the outcome needs it, and every member supports it.
-        """
-        fetched = await self._present_rights(asked)
-        end = partial(EndMirror, promotes=asked.command == "promote")
-        now_ms = self._clock.wall_ms()
-        rows, handovers = await self._plan(asked, fetched, has_level=True)
-        commands = [
-            end(bucket=bucket, handover=handovers[bucket], now_ms=now_ms) for bucket in handovers
-        ]
-        if self._gate.applied_level() >= LEVEL_PROTECTION:
-            return rows, await self._propose(commands)
-        older_rows, older_handovers = await self._plan(asked, fetched, has_level=False)
-        if handovers != older_handovers:
-            with suppress(FeatureNotEnabled):
-                return rows, await self._propose(commands)
-        pause = LifecyclePause(reason=PauseReason.OPERATOR, since_ms=now_ms)
-        for bucket, handover in older_handovers.items():
-            if handover and handover.pauses_lifecycle:
-                await self._catalog.propose(bucket, PauseLifecycle(bucket=bucket, pause=pause))
-        return older_rows, await self._propose([end(bucket=bucket) for bucket in older_handovers])
 
     async def _release(self, ids: dict[MirrorRecord, str]) -> None:
         """Try to delete the source's snapshots, which otherwise expire."""
@@ -315,8 +275,13 @@ class Mirrors:
         try:
             async with self._client(source) as client, asyncio.timeout(_CHECK_S_MAX):
                 offered = await client.buckets()
+                if offered.names:  # Only this request shows the source's release.
+                    await client.describe(name if name in offered.names else offered.names[0])
         except Conflict as error:
-            if isinstance(error.__cause__, MirrorError) and not error.__cause__.code:
+            cause = error.__cause__
+            if isinstance(cause, MirrorError) and not (
+                cause.code or isinstance(cause, OlderSource)
+            ):
                 raise Conflict(f"{error}; {_URL_ADVICE}") from error
             raise
         except TimeoutError:
@@ -340,7 +305,7 @@ class Mirrors:
 
     async def _propose(
         self,
-        commands: Sequence[AddMirror | ChangeMirror | EndMirror | ReportMirror],
+        commands: Sequence[AddMirror | ChangeMirror | EndMirror],
         ignored: Rejection | None = None,
     ) -> dict[str, Rejection]:
         """Commit the commands, and return their rejections by bucket."""

@@ -9,12 +9,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from sos.admin.client import AdminUnavailable, AdminUnreachable, decode
+from sos.admin.client import AdminUnavailable, AdminUnreachable, decode, older_node
 from sos.admin.operations.declaration import Operation
 from sos.admin.operations.mirrors import (
     LIST_MIRRORS,
     PREVIEW_PROTECTION,
-    PROMOTE_MIRROR,
     SYNC_MIRROR,
     Listing,
     MirrorReply,
@@ -23,18 +22,11 @@ from sos.admin.operations.mirrors import (
     PreviewedCommand,
     Selection,
 )
-from sos.base.text.durations import approximate_duration
 from sos.base.timing.backoff import Backoff
 from sos.cli.live_display import LiveLine
 from sos.cli.options import fail
 from sos.cli.replies import ask, checked
 from sos.net.address import Address
-from sos.shared.differences import (
-    OUTDATED_RIGHTS,
-    UNCOMPARED_RIGHTS,
-    Consequence,
-    ProtectionDifference,
-)
 from sos.shared.mirrors import ALL_BUCKETS
 from sos.status.mirror_types import MirrorStatus
 
@@ -52,7 +44,13 @@ class MirrorClient(Struct, frozen=True):
     bucket: str
 
     def rows(self) -> list[MirrorRow]:
-        return self.request(LIST_MIRRORS, Listing(self.bucket))["mirrors"]
+        return self.listing()["mirrors"]
+
+    def listing(self) -> MirrorReply:
+        reply = self.request(LIST_MIRRORS, Listing(self.bucket))
+        if not all("rights_age_s" in row for row in reply["mirrors"]):
+            fail(older_node(self.admin))
+        return reply
 
     def request[Body](self, operation: Operation[Body, MirrorReply], body: Body) -> MirrorReply:
         answer = ask(self.admin, self.data, operation, body)
@@ -62,14 +60,8 @@ class MirrorClient(Struct, frozen=True):
         self, command: PreviewedCommand = "verify", *, allow_namesakes: bool = False
     ) -> list[MirrorRow]:
         """Return the rows, each with the ``protection_differences`` that ``command`` reports."""
-        rows = self.rows()
-        if not all("access" in row for row in rows):
-            return [_of_older_node(row) for row in rows]
-        can_fetch = all("rights_age_s" in row for row in rows)
-        fetches = can_fetch and command == "verify"
-        preview = Preview(self.bucket, allow_namesakes, command, fetch_rights=fetches)
-        previews = self.request(PREVIEW_PROTECTION, preview)["mirrors"]
-        return [*map(_with_age_note, previews)] if command in ("verify", "promote") else previews
+        preview = Preview(self.bucket, allow_namesakes, command, fetch_rights=command == "verify")
+        return self.request(PREVIEW_PROTECTION, preview)["mirrors"]
 
     def await_settings(self, ids: set[str]) -> None:
         """Wait a short time for new mirrors to receive their source's settings."""
@@ -78,7 +70,7 @@ class MirrorClient(Struct, frozen=True):
         while time.monotonic() < deadline_s:
             rows = _retrying(self.rows, deadline_s, AdminUnavailable, AdminUnreachable)
             new = (row for row in rows if row["id"] in ids)
-            if all(row.get("has_source_settings", True) or row["error"] for row in new):
+            if all(row["has_source_settings"] or row["error"] for row in new):
                 return
             time.sleep(backoff.next_pause_s())
 
@@ -119,42 +111,11 @@ class MirrorClient(Struct, frozen=True):
         with LiveLine() as line:
             while True:
                 result = self.request(operation, body)
-                rows = [
-                    row if "access" in row else _of_older_node(row) for row in result["mirrors"]
-                ]
-                ended += map(_with_age_note, rows) if operation is PROMOTE_MIRROR else rows
+                ended += result["mirrors"]
                 if not result["busy"]:
                     return {"mirrors": ended, "refused": result["refused"]}
                 line.show(f"{result['busy'][0]} is applying a round")
                 time.sleep(backoff.next_pause_s())
-
-
-def _of_older_node(row: MirrorRow) -> MirrorRow:
-    unknown = ProtectionDifference(
-        bucket=row["bucket"],
-        aspect="policy",
-        consequence=Consequence.OTHER,
-        message="This node runs 0.6.0, which compares no settings and carries only some of them.",
-    )
-    return row | {"protection_differences": [unknown.as_json()], "changes": []}
-
-
-def _with_age_note(row: MirrorRow) -> MirrorRow:
-    """Add a note on what a node of 0.7.0 or 0.8.0 leaves out of its comparison."""
-    if "rights_age_s" in row or "access" not in row or row["lag_s"] is None:
-        return row
-    is_paused = row["state"] == "paused"
-    age = approximate_duration(row["lag_s"]) + (", and the mirror is paused" if is_paused else "")
-    note = ProtectionDifference(
-        bucket=row["bucket"],
-        aspect=OUTDATED_RIGHTS if is_paused else UNCOMPARED_RIGHTS,
-        consequence=Consequence.OTHER,
-        message="This node runs a release before 0.9.0, which compares no sign-on groups and does "
-        f"not fetch the source's rights. The age of its last complete round is {age}. Later "
-        "revocations are unknown.",
-    )
-    row["protection_differences"].append(note.as_json())
-    return row
 
 
 def _has_found_all(row: MirrorRow) -> bool:

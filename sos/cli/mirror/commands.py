@@ -13,14 +13,12 @@ from msgspec.structs import asdict, replace
 from sos.admin.client import AdminRefused, decode, for_terminal
 from sos.admin.operations.mirrors import (
     ADD_MIRROR,
-    LIST_MIRRORS,
     PAUSE_MIRROR,
     PROMOTE_MIRROR,
     REMOVE_MIRROR,
     RESUME_MIRROR,
     SET_SOURCE,
     Connection,
-    Listing,
     MirrorAccess,
     MirrorReply,
     MirrorRow,
@@ -48,7 +46,7 @@ from sos.cli.options import TRIMMED, fail, warn
 from sos.cli.protection import namesakes_option, report_differences, strict_option
 from sos.cli.quantities import DURATION_S, SIZE_LIMIT
 from sos.cli.repetition import one_value_option
-from sos.cli.replies import ask, checked
+from sos.cli.replies import checked
 from sos.cli.target.flags import admin_option
 from sos.cli.text import TEXT_FILE, columns, read_secret, read_text
 from sos.cli.verbs import Verbs
@@ -230,7 +228,7 @@ def list_mirrors(admin: Address, data: str | None, as_json: bool) -> None:
 
     A source also shows who mirrors its buckets. `sos bucket list --json` has that as JSON.
     """
-    listing = checked(ask(admin, data, LIST_MIRRORS, Listing()).document, MirrorReply)
+    listing = MirrorClient(admin, data, ALL_BUCKETS).listing()
     rows = listing["mirrors"]
     remote = decode(listing.get("mirrored_by", []), list[RemoteMirror])
     heads = ("bucket", "source", "state", "reached", "lag", "staged", "limit", "error")
@@ -381,8 +379,9 @@ def delete(client: MirrorClient, yes: bool) -> None:
 
     The Denies that applied to the mirror become the bucket's policy.
     """
+    rows = client.rows()
     if not yes:
-        click.echo("\n".join(map(describe, client.rows())))
+        click.echo("\n".join(map(describe, rows)))
         report_differences(_differences(client.protection("remove")))
         confirm(
             "Stop mirroring, and keep the objects without the source's settings and locks?",

@@ -11,13 +11,12 @@ from sos.shared.mirrors import ALL_BUCKETS
 from sos.status.mirror_types import OTHER_ACCOUNTS_NOTE, SkippedBucket
 
 _HAS_SKIPPED: Final = "sos.mirror.has_skipped"
-_UNKNOWN: Final = {"bucket": "", "reason": "this node runs a release that does not name them"}
 
 
 def warn_of_skipped(rows: list[MirrorRow]) -> None:
     """Report skipped buckets on standard error, because the JSON output lists only mirrors."""
     for search in (row for row in rows if row["bucket"] == ALL_BUCKETS):
-        skipped = decode(search.get("skipped", [_UNKNOWN]), list[SkippedBucket])
+        skipped = decode(search["skipped"], list[SkippedBucket])
         for bucket in skipped:
             warn(bucket.describe())
         click.echo(f"note: {OTHER_ACCOUNTS_NOTE}", err=True)

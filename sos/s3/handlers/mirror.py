@@ -4,9 +4,6 @@ from collections.abc import Awaitable
 from functools import partial
 from typing import Final
 
-from msgspec.structs import replace
-
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.kms_key import KmsKey
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.mirroring.mirror_leases import LEASES_MAX
@@ -14,7 +11,13 @@ from sos.catalog.schema.results import Rejection
 from sos.catalog.store.reading.views import View
 from sos.s3.access.policy.kms_denies import DECRYPT
 from sos.s3.documents.bucket_snapshots import parse_diff_cursor
-from sos.s3.errors import InvalidArgument, MirrorSourceChanged, TooManySnapshots
+from sos.s3.errors import (
+    InvalidArgument,
+    InvalidRequest,
+    MirrorSourceChanged,
+    NoSuchSnapshot,
+    TooManySnapshots,
+)
 from sos.s3.exchange import Exchange, Response
 from sos.s3.handlers.common import BucketChecker, handles, rejected
 from sos.s3.protection.mirror_source import describe_source
@@ -23,13 +26,17 @@ from sos.service.buckets.snapshots import BucketCall
 from sos.service.ingest.messages import encode
 from sos.service.mirror.bodies import cut, range_digest
 from sos.service.mirror.inventory import read_inventory
-from sos.service.mirror.messages import CONTENT_TYPE, Buckets
+from sos.service.mirror.messages import CONTENT_TYPE, PROTOCOL_LEVEL, Buckets
 from sos.service.mirror.pages import PageQuery
 from sos.service.mirror.source import MirrorSource, SourceChanged, describe_buckets
 from sos.service.objects.parts import Segment
 from sos.service.services import Services
 
 _HEADERS: Final = (("Content-Type", CONTENT_TYPE), ("Cache-Control", "no-store"))
+_OLDER_TARGET: Final = (
+    "The mirror's cluster runs a release before 0.9.0. Upgrade all of its nodes. The mirror keeps "
+    "its copy, and then continues."
+)
 
 
 class MirrorHandlers:
@@ -48,18 +55,15 @@ class MirrorHandlers:
         def query(view: View) -> Buckets:
             authorization = exchange.account_authorization
             names, skipped = authorization.mirrorable(view, exchange.session.lookups)
-            offered = describe_buckets(view, names)
-            if not operation.names_skipped:
-                return offered
-            return replace(
-                offered, skipped=(*skipped.items(),), is_root_key=exchange.caller.is_root
-            )
+            return describe_buckets(view, names, skipped, is_root_key=exchange.caller.is_root)
 
         return _message(await exchange.session.read(query))
 
     @handles(ops.OpenMirrorRound)
     async def open_round(self, exchange: Exchange, operation: ops.OpenMirrorRound) -> Response:
         source = await self._source(exchange, operation)
+        if operation.target_level < PROTOCOL_LEVEL:
+            raise InvalidRequest(message=_OLDER_TARGET)
         if operation.only_describes:
             return _message(await _accepted(source.present_description(), exchange))
         opened = await _accepted(source.open_round(operation.lease_s), exchange)
@@ -80,6 +84,9 @@ class MirrorHandlers:
         cursor = parse_diff_cursor(operation.cursor).hex() if base else operation.cursor
         query = PageQuery(snapshot, base, cursor, operation.limit, bool(operation.bodies))
         source = await self._source(exchange, operation)
+        if operation.target_level < PROTOCOL_LEVEL:
+            # After this error, the target opens a new round. That fails only if it is still older.
+            raise NoSuchSnapshot(message=_OLDER_TARGET)
         return _message(await _accepted(source.page(query), exchange))
 
     @handles(ops.GetMirrorBody)
@@ -128,17 +135,13 @@ class MirrorHandlers:
         if operation.base and not operation.lineage:
             raise InvalidArgument("lineage", message="base needs the argument lineage.")
         await self._checker.check_access(exchange, operation)
-        takes_labels = operation.target_level >= LEVEL_TRUSTED_TIME
         return MirrorSource(
             call=BucketCall(exchange.session, exchange.access_key, operation.bucket, None),
             mirror=operation.mirror,
             lineage=operation.lineage,
             base=operation.base,
             revision=operation.revision,
-            takes_labels=takes_labels,
-            describe=partial(
-                describe_source, exchange.caller, self._kms_key, takes_labels=takes_labels
-            ),
+            describe=partial(describe_source, exchange.caller, self._kms_key),
             check_decryption=partial(exchange.authorization.check_kms, DECRYPT),
             secret_key=exchange.caller.secret_key,
             keys=self._services.keys,

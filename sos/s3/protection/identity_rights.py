@@ -15,7 +15,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS
-from sos.base.names.leading_slash import without_leading_slash
 from sos.catalog.schema.model import AccessKeyRecord, BucketRecord
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESOURCE_ACCOUNT_KEYS
 from sos.catalog.store.reading.row_reader import RowReader
@@ -33,7 +32,7 @@ from sos.s3.access.reports.prediction import OPERATIONS, Target, exceeded_limit
 from sos.s3.protection.description import paths_in
 from sos.s3.routing.declaration import KeyScope
 from sos.s3.routing.operations import READ_SNAPSHOT
-from sos.service.mirror.messages import Layers, Rule
+from sos.service.mirror.messages import Layers, Rule, SourceRights
 
 
 def _actions_with(*scopes: KeyScope) -> frozenset[str]:
@@ -47,13 +46,11 @@ _LISTINGS: Final = frozenset({LIST, "s3:listbucketversions"})
 # form. ``uploads_by_prefix`` resolves the condition where the rules are compared.
 LIST_UPLOADS: Final = "s3:listbucketmultipartuploads"
 _ON_BUCKET: Final = _actions_with(KeyScope.BUCKET, KeyScope.LISTING) - _ON_OBJECTS - _LISTINGS
-# READ_SNAPSHOT for the keys of a rule. As an action of its own, it is ignored by a mirror of 0.8.0,
-# where no grant can have that right.
-PREFIX_HISTORY: Final = f"{READ_SNAPSHOT}/prefix"
-# The actions that a source of 0.8.0 does not report.
-NEWER_ACTIONS: Final = (*GRANTING_ACTIONS, PREFIX_HISTORY)
+PREFIX_HISTORY: Final = f"{READ_SNAPSHOT}/prefix"  # READ_SNAPSHOT for the keys of a rule.
 COMPARED_ACTIONS: Final = tuple(
-    sorted({*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS, *NEWER_ACTIONS})
+    sorted(
+        {*_ON_OBJECTS, *_LISTINGS, *_ON_BUCKET, *ADMIN_ACTIONS, *GRANTING_ACTIONS, PREFIX_HISTORY}
+    )
 )
 _ALL_KEYS: Final = ("*",)
 # These condition keys differ between the members of a sign-on group.
@@ -261,22 +258,9 @@ def undecided_conditions(statement: Statement, known: Mapping[str, str]) -> list
     return undecided if all(test.holds(known) for test in decided) else None
 
 
-def slashless_layers(layers: Layers) -> Layers:
-    """Extend each restriction to keys without the leading slash, as ``Policy.slashless`` does.
-
-    A source of release 0.8.0 sends its rules without this extension.
-    """
-
-    def widened(rule: Rule) -> Rule:
-        # The keys of a Deny restrict, and so do the keys that an Allow excludes with NotResource.
-        keys_restrict = rule.is_deny != rule.is_inverted
-        if not keys_restrict:
-            return rule
-        return rule._replace(
-            keys=tuple(sorted({*rule.keys, *map(without_leading_slash, rule.keys)}))
-        )
-
-    return tuple(tuple(sorted(map(widened, layer))) for layer in layers)
+def has_all_actions(rights: SourceRights) -> bool:
+    """Whether ``rights`` can be compared. Those from a source before 0.9.0 cannot."""
+    return PREFIX_HISTORY in rights.actions
 
 
 @lru_cache(maxsize=1024)

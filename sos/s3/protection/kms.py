@@ -27,9 +27,6 @@ from sos.s3.protection.carrying import without_allows
 from sos.s3.protection.description import paths_in
 from sos.shared.differences import AspectDifference, Consequence
 
-# No ``BucketSetting`` has this number. Every release reports a setting that it does not know, so
-# this entry makes a mirror of 0.8.0 report that its default lacks the label.
-_LABEL_OF_DEFAULT: Final = (255, b"aws:kms")
 _OBJECTS_MAX: Final = 500  # Bounds a search that runs on the event loop.
 KMS_READERS_WITHHELD: Final[AspectDifference] = (
     "public_access_block",
@@ -52,14 +49,6 @@ def with_plain_default(protection: BucketProtection) -> BucketProtection:
     plain = default._replace(is_kms=False, kms_key_id="").pack()
     settings = dict(protection.settings) | {BucketSetting.ENCRYPTION.value: plain}
     return replace(protection, settings=tuple(sorted(settings.items())))
-
-
-def without_label(protection: BucketProtection) -> BucketProtection:
-    """Describe a bucket for a mirror that cannot store the label, and has to report that."""
-    if kms_default(protection) is None:
-        return protection
-    settings = (*with_plain_default(protection).settings, _LABEL_OF_DEFAULT)
-    return replace(protection, settings=settings)
 
 
 def without_kms_readers(protection: BucketProtection, kms_key: KmsKey) -> BucketProtection:

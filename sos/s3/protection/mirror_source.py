@@ -31,20 +31,17 @@ from sos.s3.protection.kms import (
     kms_default,
     names_a_key,
     policy_statements,
-    without_label,
 )
 from sos.s3.protection.mirrors import MirrorProtection
 from sos.s3.protection.named_policy import NamedPolicy
 from sos.s3.protection.session_rights import session_rights
 from sos.service.ingest.messages import encode
 from sos.service.mirror.messages import (
-    KMS_LABELS,
     Description,
     FailoverFacts,
     HolderRights,
     SourceRights,
 )
-from sos.service.mirror.source import withholds_labels
 
 USERS_MAX: Final = 1000
 _HOLDERS_MAX: Final = 5000
@@ -54,13 +51,12 @@ _OBJECTS_MAX: Final = 500
 
 
 def describe_source(
-    caller: Caller, kms_key: KmsKey, rows: RowReader, bucket: BucketRecord, *, takes_labels: bool
+    caller: Caller, kms_key: KmsKey, rows: RowReader, bucket: BucketRecord
 ) -> Description:
     """Describe ``bucket`` to a mirror.
 
     If the bucket is itself a mirror, describe the protection that it would have after a promotion.
-    Users, keys and their rights are included only if ``caller`` may list them. ``takes_labels``
-    says that the mirror can store ``aws:kms`` labels.
+    Users, keys and their rights are included only if ``caller`` may list them.
     """
     mirror = rows.get(MIRRORS, bucket.name)
     if mirror is not None and mirror.states:
@@ -91,12 +87,9 @@ def describe_source(
         "versions": bucket.version_count,
         "uploads": bucket.upload_count,
         "object_acls": may_have_object_acls(rows, bucket, protection),
-        KMS_LABELS: withholds_labels(rows, takes_labels=takes_labels),
     }
     if _uses_kms(rows, bucket, protection, with_identities=users is not None):
         protection = replace(protection, kms_key_names=kms_key.names)
-    if not takes_labels:
-        protection = without_label(protection)
     omitted = tuple(aspect for aspect, is_present in present.items() if is_present)
     inherited = rows.get(INHERITED_DENIES, bucket.name)
     facts = FailoverFacts(rights=rights, inherited_denies=inherited.digests if inherited else ())

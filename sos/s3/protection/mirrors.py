@@ -24,7 +24,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.lifecycle import is_paused
-from sos.catalog.rules.mirror.settings import names_identities, released_handover
+from sos.catalog.rules.mirror.settings import names_identities
 from sos.catalog.schema.buckets.bucket_aspects import (
     ACCESS_SETTINGS,
     DORMANT_SETTINGS,
@@ -76,16 +76,13 @@ def access_differences(
 
 
 def description_of(state: SourceState) -> Description | None:
-    """Return the description in a state, or None if release 0.6.0 has sent or stored the state."""
+    """Return the description in a state. A state that release 0.6.0 stored has none."""
     stored = state.description
     return None if stored is None else decode(Description, stored)
 
 
 def failover_facts(state: SourceState) -> FailoverFacts:
-    """Return the failover facts in a state.
-
-    They are empty if an older release sent or stored it.
-    """
+    """Return the failover facts in a state. They are empty if it was stored without them."""
     description = description_of(state)
     stored = BucketProtection.unpack(description.protection).failover if description else b""
     return decode(FailoverFacts, stored) if stored else FailoverFacts()
@@ -238,16 +235,6 @@ class MirrorProtection:
         )
         return self._with_lifecycle_pause(with_denies(chosen, *carried, own, self.former))
 
-    def at_level_14(self, *, promotes: bool) -> BucketProtection:
-        """Return the result of a promotion or removal while a member still runs release 0.6.0."""
-        if self.mirror.base is None:
-            return self.own
-        if not promotes:
-            return self._with_lifecycle_pause(self.own)
-        handover = released_handover(self.bucket, self.mirror)
-        documents = {**self.own.documents, **dict(handover.settings)}
-        return self._with_lifecycle_pause(self._own_with(documents, handover.versioning))
-
     def _carried(self, *, allows_namesakes: bool) -> list[BucketProtection]:
         """Return each distinct state of the source, translated into this cluster's ids."""
         name = self.bucket.name
@@ -260,7 +247,7 @@ class MirrorProtection:
     def _is_dropped_at_promotion(self, setting: BucketSetting) -> bool:
         """Whether a promotion removes this setting of an adopted bucket if the source lacks it."""
         if setting is BucketSetting.ENCRYPTION and self.sources[-1].unknown:
-            return False  # An older source does not report whether its cluster encrypts by default.
+            return False  # The state does not say whether the source encrypts by default.
         return bool(self.mirror.adopted_snapshot) and setting in DORMANT_SETTINGS
 
     def _own_with(

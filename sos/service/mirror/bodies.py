@@ -1,8 +1,12 @@
 """Names and hashes stored bodies, so that a mirror can recognize bytes that it already has.
 
-A body's identity starts with a *hint*: 40 bits derived from the size and the CRC of the stored
-bytes. Its other 80 bits derive from the body's random id. If only the hint matches, both sides
-compare SHA-256 digests of each 32 MiB.
+A body's identity has 16 bytes:
+
+- The first ``HINT_BYTES`` are a *hint*. They derive from the size and the CRC of the stored bytes,
+  so separate bodies with equal bytes have the same hint.
+- The rest derive from the body's random id, so only objects that share a body have them in common.
+
+If only the hint matches, both sides compare SHA-256 digests of each 32 MiB.
 """
 
 import asyncio
@@ -16,7 +20,7 @@ from sos.service.objects.parts import Segment
 from sos.service.objects.reader import ObjectReader
 from sos.shared.origins import origin_of
 
-HINT_BYTES: Final = 6  # The identities of equal bytes agree in a prefix of this length.
+HINT_BYTES: Final = 6  # The constant first byte of every origin, and five bytes of a digest.
 DIGEST_RANGE_BYTES: Final = 32 * MIB  # A busy source reads this much before a request times out.
 
 

@@ -84,7 +84,6 @@ def _facts(view: View, key: str, record: ObjectRecord, keys: DataKeys) -> Facts:
         # The clusters wrap an SSE-S3 data key with different master keys.
         opened = keys.open(stored, None) if stored.mode is EncryptionMode.SSE_S3 else None
         secret = opened.secret if opened else stored.wrapped_key
-        # Without a label, the digest is the one that 0.8.0 computes.
         labels = [stored.kms_label.value] if stored.kms_label else []
         encryption = digest(secret, stored.salt, [part.salt for part in parts], *labels)
     return Facts(

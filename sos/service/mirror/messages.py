@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from sos.base.crypto.cipher import derive
 from sos.base.crypto.key_wrapping import MasterKey
+from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.limits import MIB
 from sos.catalog.schema.model import Versioning
 from sos.service.ingest.messages import NewVersion, Setting
@@ -16,8 +17,8 @@ from sos.service.ingest.messages import NewVersion, Setting
 CONTENT_TYPE: Final = "application/vnd.sos.mirror.v1"  # Other stores ignore an unknown query.
 MESSAGE_BYTES_MAX: Final = 16 * MIB
 WAIT_S_MAX: Final = 20
-# In ``Description.omitted``: the source may have aws:kms labels that the target could not store.
-KMS_LABELS: Final = "kms_labels"
+# The feature level whose forms the messages have. Both sites must support it.
+PROTOCOL_LEVEL: Final = LEVEL_TRUSTED_TIME
 
 
 class Entry(Struct, frozen=True, kw_only=True):
@@ -43,8 +44,8 @@ class Description(Struct, frozen=True, kw_only=True):
     users: tuple[str, ...] | None  # Such as "user alice". None if the caller may not know them.
     omitted: tuple[str, ...]  # The aspects that the bucket has, and that the round does not carry.
     has_clear_objects: bool = False  # A short search has found an unencrypted object.
-    # ``Round.revision`` at the time of this description. A mirror that resumes below level 21
-    # clears it, because the description is then not known to be current for any revision.
+    # ``Round.revision`` at the time of this description. In a stored state, "" says that the mirror
+    # was paused afterwards.
     revision: str = ""
 
 
@@ -130,7 +131,7 @@ class Overlap(Struct, frozen=True, kw_only=True):
 
 
 class FailoverFacts(Struct, frozen=True, kw_only=True):
-    """Travels in ``BucketProtection.failover``, so that older nodes of either site skip it."""
+    """What a failover needs to know. Travels in ``BucketProtection.failover``."""
 
     rights: SourceRights | None = None  # None if the caller may not know the users.
     inherited_denies: tuple[bytes, ...] = ()  # What the source took from its own former source.
@@ -145,8 +146,7 @@ class Round(Struct, frozen=True, kw_only=True):
     time_ms: int
     changes: Page | None  # The first page of differences, or None if the source lacks the base.
     versioning: Versioning
-    settings: tuple[Setting, ...]
-    # These replace the two fields above if the request has the argument x-revision.
+    settings: tuple[Setting, ...]  # Empty. The description has the settings.
     revision: str = ""  # A digest of the bucket's protection.
     # None if the revision is the request's.
     description: Description | None = None
@@ -166,9 +166,9 @@ class Buckets(Struct, frozen=True, kw_only=True):
     empty: tuple[str, ...] = ()
     # The buckets that are mirrors, each with its source's cluster, or "" during the first copy.
     mirrors: tuple[tuple[str, str], ...] = ()
-    # The other buckets that the caller may know, each with the reason. Sent only on request.
+    # The other buckets that the caller may know, each with the reason. An older source sends None.
     skipped: tuple[tuple[str, str], ...] | None = None
-    is_root_key: bool = False  # Sent together with ``skipped``.
+    is_root_key: bool = False
 
     def names_for(self, cluster: str) -> list[str]:
         """Return the names without the mirrors that may follow ``cluster`` itself."""

@@ -33,10 +33,7 @@ class PageQuery(NamedTuple):
 
 
 class PageReader:
-    """Reads one page. ``seal`` wraps the data key of an object for the caller.
-
-    Unless ``with_labels`` is set, an ``aws:kms`` object is described as SSE-S3.
-    """
+    """Reads one page. ``seal`` wraps the data key of an object for the caller."""
 
     def __init__(
         self,
@@ -44,14 +41,11 @@ class PageReader:
         bucket_id: int,
         query: PageQuery,
         seal: Callable[[str, ObjectRecord], Encryption],
-        *,
-        with_labels: bool,
     ) -> None:
         self._view = view
         self._bucket_id = bucket_id
         self._query = query
         self._seal = seal
-        self._with_labels = with_labels
         self._cluster_id = view.formation().cluster_id
         self._epoch = view.member_list().epoch
 
@@ -94,8 +88,6 @@ class PageReader:
 
     def _entry(self, key: str, record: ObjectRecord) -> Entry:
         sealed = None if record.encryption is None else self._seal(key, record)
-        if record.encryption is not None and not self._with_labels:
-            record = replace(record, encryption=record.encryption._replace(kms_label=None))
         segments = stored_segments(self._view, record)
         crc64 = stored_crc64(segments)
         data = None
@@ -103,8 +95,7 @@ class PageReader:
         if record.manifest is None and self._query.has_bodies and not self._seems_held(key, record):
             data = segments[0].data if segments else b""
         if sealed is not None:
-            sent = sealed if self._with_labels else sealed._replace(kms_label=None)
-            record = replace(record, encryption=sent)
+            record = replace(record, encryption=sealed)
         version = version_of(key, record, parts_of(self._view, record), origin)
         return Entry(key=key, version=version, data=data, crc64=crc64 if record.encryption else b"")
 

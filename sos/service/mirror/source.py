@@ -43,7 +43,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
-from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
 from sos.base.text.redaction import repr_without
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default
@@ -57,12 +56,10 @@ from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import BucketRecord, Encryption, ObjectRecord
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.identity_tables import DELETED_HOLDERS
-from sos.catalog.store.reading.row_reader import RowReader
 from sos.catalog.store.reading.views import View
 from sos.service.encryption.keys import DataKeys
-from sos.service.ingest.records import settings_of
 from sos.service.mirror.inventory import stored_segments
-from sos.service.mirror.messages import KMS_LABELS, Buckets, Description, Page, Round, sealing_key
+from sos.service.mirror.messages import Buckets, Description, Page, Round, sealing_key
 from sos.service.mirror.pages import PageQuery, PageReader
 from sos.service.objects.parts import Segment
 from sos.shared.cluster_names import public_name
@@ -89,11 +86,6 @@ def lineage_of(view: View, bucket: BucketRecord) -> str:
     return f"{cluster_name(view)}-{view.member_list().epoch}-{bucket.bucket_id}"
 
 
-def withholds_labels(rows: RowReader, *, takes_labels: bool) -> bool:
-    """Whether this cluster may have ``aws:kms`` labels, and the target cannot store them."""
-    return not takes_labels and rows.level() >= LEVEL_TRUSTED_TIME
-
-
 def _revision_of(view: View, bucket: BucketRecord) -> str:
     """Return a digest of what a promotion applies. Unlike a description, it needs no scan."""
     mirror = view.get(MIRRORS, bucket.name) if bucket.is_mirror else None
@@ -107,14 +99,23 @@ def _revision_of(view: View, bucket: BucketRecord) -> str:
     ).hex()
 
 
-def describe_buckets(view: View, names: tuple[str, ...]) -> Buckets:
+def describe_buckets(
+    view: View, names: tuple[str, ...], skipped: dict[str, str], *, is_root_key: bool
+) -> Buckets:
     upstream = [
         (name, mirror.base.lineage.decode().partition("-")[0] if mirror.base else "")
         for name in names
         if (mirror := view.get(MIRRORS, name))
     ]
     empty = tuple(name for name in names if not has_objects(view, name))
-    return Buckets(cluster=cluster_name(view), names=names, empty=empty, mirrors=tuple(upstream))
+    return Buckets(
+        cluster=cluster_name(view),
+        names=names,
+        empty=empty,
+        mirrors=tuple(upstream),
+        skipped=tuple(skipped.items()),
+        is_root_key=is_root_key,
+    )
 
 
 def has_objects(view: View, name: str) -> bool:
@@ -129,8 +130,7 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
     mirror: str
     lineage: str  # Empty before the first round.
     base: int
-    revision: str  # Of the description that the mirror has. Empty if it runs 0.6.0.
-    takes_labels: bool  # Every member of the target can store ``aws:kms`` labels.
+    revision: str  # Of the description that the mirror has.
     describe: Callable[[View, BucketRecord], Description]
     check_decryption: Callable[[str, ObjectRecord], None]  # For a key and its object.
     secret_key: str
@@ -162,7 +162,7 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
         time_ms = self.clock.wall_ms()
 
         def query(view: View, bucket: BucketRecord) -> Round:
-            revision = self._revision(view, bucket)
+            revision = _revision_of(view, bucket)
             return Round(
                 lineage=lineage_of(view, bucket),
                 snapshot=0,
@@ -215,7 +215,7 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
             lease_s=lease_s,
             base=self.base,
             takes_snapshot=takes_snapshot,
-            records_progress=self.call.session.peek(lambda view: view.level() >= LEVEL_PROTECTION),
+            records_progress=True,
         )
         result = await self.call.session.propose(command)
         return result if isinstance(result, Rejection) else None
@@ -275,9 +275,7 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
     def _awaits_confirmation(self, view: View) -> bool:
         bucket = view.bucket(self.call.bucket)
         lease = self._lease(view)
-        if bucket is None or lease is None or view.level() < LEVEL_PROTECTION:
-            return False
-        return not is_confirmed(view, bucket, lease)
+        return bucket is not None and lease is not None and not is_confirmed(view, bucket, lease)
 
     def _readable(self, view: View, bucket: BucketRecord) -> set[int]:
         """Return the mirror's snapshots, including those that it took with an earlier key."""
@@ -295,12 +293,7 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
 
     def _is_revised(self, view: View) -> bool:
         bucket = view.bucket(self.call.bucket)
-        return bucket is not None and self.revision not in ("", self._revision(view, bucket))
-
-    def _revision(self, view: View, bucket: BucketRecord) -> str:
-        """Return a revision that also changes when the target starts to get labels."""
-        withholds = withholds_labels(view, takes_labels=self.takes_labels)
-        return _revision_of(view, bucket) + (KMS_LABELS if withholds else "")
+        return bucket is not None and self.revision != _revision_of(view, bucket)
 
     def _round(
         self, time_ms: int, view: View, bucket: BucketRecord, *, is_new: bool = False
@@ -310,7 +303,7 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
         query = PageQuery(lease.newest if lease and is_new else self.base, self.base)
         if query.snapshot not in readable:
             return Rejection.NO_SUCH_SNAPSHOT
-        revision = self.revision and self._revision(view, bucket)
+        revision = _revision_of(view, bucket)
         description = None
         if revision != self.revision:
             description = replace(self.describe(view, bucket), revision=revision)
@@ -320,7 +313,7 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
             time_ms=time_ms,
             changes=self._page(query, view, bucket) if self.base in readable else None,
             versioning=bucket.versioning,
-            settings=() if revision else settings_of(view, bucket),
+            settings=(),
             revision=revision,
             description=description,
         )
@@ -333,4 +326,4 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
             self.check_decryption(key, record)
             return self.keys.seal(record.encryption, recipient=recipient)
 
-        return PageReader(view, bucket.bucket_id, query, seal, with_labels=self.takes_labels).read()
+        return PageReader(view, bucket.bucket_id, query, seal).read()

@@ -10,6 +10,7 @@ from contextlib import closing
 import pytest
 
 from sos.blob.ids import BlobIds
+from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.policy.builtin import BUILTIN_POLICIES
 from sos.s3.routing.registry import DECLARATIONS
@@ -124,7 +125,8 @@ def test_locks_and_settings_are_carried(source):
         source.write(key, body, query=[(selector, "")], headers={"content-md5": md5})
     (entry,) = source.round().changes.entries
     assert entry.version.lock.legal_hold
-    assert BucketSetting.OBJECT_LOCK in {one.setting for one in source.last.settings}
+    described = BucketProtection.unpack(source.last.description.protection)
+    assert BucketSetting.OBJECT_LOCK in described.documents
 
 
 def test_idle_mirror_holds_one_snapshot_and_writes_nothing(source, endpoint):
@@ -184,6 +186,18 @@ def test_source_that_does_not_continue_the_base_is_refused(source):
     source.write("", b"")
     assert source.ask("POST").code == source.body("k").code == "MirrorSourceChanged"
     assert source.snapshots() == []
+
+
+@pytest.mark.parametrize("level", [0, 20])
+def test_older_target_is_told_to_upgrade_and_keeps_its_base(source, level):
+    held = source.snapshots()
+    source.write("new")
+    refused = source.ask("POST", x_level=level)
+    assert refused.code == "InvalidRequest"
+    assert b"before 0.9.0. Upgrade all of its nodes" in refused.body
+    assert source.ask("GET", x_level=level).code == "NoSuchSnapshot"  # It then opens a new round.
+    assert source.snapshots() == held
+    assert [entry.key for entry in source.round().changes.entries] == ["new"]
 
 
 def test_bad_arguments_are_refused(source):

@@ -242,6 +242,6 @@ CASES = [
         "PutSnapshotSchedule", "PUT ?sos-schedule&every-s=3600&keep=2", {"every_s": 3600, "keep": 2}
     ),
     Case("DeployWebsite", "POST ?sos-deploy&snapshot=before", _BEFORE, error_code="InvalidRequest"),
-    Case("OpenMirrorRound", "POST ?sos-mirror&mirror=far", {"mirror": "far"}),
+    Case("OpenMirrorRound", "POST ?sos-mirror&mirror=far&x-level=21", {"mirror": "far"}),
     Case("ReleaseMirror", "POST ?sos-mirror-release&mirror=far", {"mirror": "far"}),
 ]

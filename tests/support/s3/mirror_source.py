@@ -5,7 +5,7 @@ from copy import replace
 from urllib.parse import quote
 
 from sos.service.ingest.messages import decode
-from sos.service.mirror.messages import Buckets, Page, Round
+from sos.service.mirror.messages import PROTOCOL_LEVEL, Buckets, Page, Round
 from tests.support.s3.accounts import Bucket
 from tests.support.s3.routes import FORMS, Route
 
@@ -32,6 +32,9 @@ class Source(Bucket):
 
     def route(self, method, selector="sos-mirror", **arguments):
         known = {selector: "", "mirror": "m"}
+        if selector == "sos-mirror":
+            known["x_level"] = PROTOCOL_LEVEL
+            known["x_revision"] = self.last.revision if self.last else "none"
         if self.last and (method, selector) != RELEASE:
             known["lineage"] = self.last.lineage
             known["base" if method == "POST" else "snapshot"] = self.last.snapshot

@@ -83,8 +83,8 @@ def _snapshots(method: str, query: str, status: int = 404, code: str = "NoSuchSn
 
 _STRANGER, _CHANGED = "mirror=m&lineage=other", (409, "MirrorSourceChanged")
 SNAPSHOT_ROUTES = {
-    "OpenMirrorRound": _snapshots("POST", f"sos-mirror&{_STRANGER}", *_CHANGED),
-    "GetMirrorPage": _snapshots("GET", f"sos-mirror&{_STRANGER}&snapshot=1", *_CHANGED),
+    "OpenMirrorRound": _snapshots("POST", f"sos-mirror&{_STRANGER}&x-level=21", *_CHANGED),
+    "GetMirrorPage": _snapshots("GET", f"sos-mirror&{_STRANGER}&snapshot=1&x-level=21", *_CHANGED),
     "GetMirrorBody": _snapshots("GET", f"sos-mirror-body&{_STRANGER}&snapshot=1&key=k", *_CHANGED),
     "GetMirrorDigest": _snapshots(
         "GET", f"sos-mirror-digest&{_STRANGER}&snapshot=1&key=k", *_CHANGED

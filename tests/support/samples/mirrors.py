@@ -44,7 +44,8 @@ from sos.catalog.schema.snapshots.bucket_tasks import AdvanceTask
 from sos.catalog.schema.snapshots.history import TrimHistory
 from sos.mirror.source_state import state_of
 from sos.s3.access.policy.parser import with_bindings
-from sos.service.mirror.messages import Description, Round
+from sos.service.ingest.messages import encode
+from sos.service.mirror.messages import Description, FailoverFacts, Round
 from tests.support.samples.catalog import CHECKSUM, MD5, PLAIN, ROOT
 from tests.support.samples.uploads import NOW
 
@@ -193,7 +194,8 @@ MIRROR_ROWS = {
 
 
 def packed(**fields):
-    return BucketProtection(**{"bucket": "bucket", "settings": (POLICY,)} | fields).pack()
+    usual = {"bucket": "bucket", "settings": (POLICY,), "failover": encode(FailoverFacts())}
+    return BucketProtection(**usual | fields).pack()
 
 
 def receive(target, protection):

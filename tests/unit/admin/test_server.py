@@ -104,7 +104,7 @@ def test_replayed_response_is_rejected() -> None:
 
 
 def test_incompatible_signature_versions_are_reported() -> None:
-    with pytest.raises(AdminRefused, match="runs an older release"):
+    with pytest.raises(AdminRefused, match=r"runs a release before 0\.9\.0"):
         _at(_always(404, b'{"error": "no such route"}'), _create)
 
     headers = {"x-sos-time": "1760000000", "x-sos-signature": "00" * 32}

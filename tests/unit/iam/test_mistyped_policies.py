@@ -124,7 +124,7 @@ def test_stored_mistake_can_be_stored_again_until_the_policy_changes(
     assert iam.error(action, PolicyDocument=document, **arguments) == "MalformedPolicyDocument"
     with patch("sos.s3.access.policy.ineffective._describe_mistakes", lambda *_, **__: iter(())):
         iam(action, PolicyDocument=document, **arguments)  # as an older release did
-    (finding,) = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY, has_level=True))
+    (finding,) = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY))
     assert "can never match" in finding.what
     iam(action, PolicyDocument=json.dumps(json.loads(document), indent=4), **arguments)
     assert iam.error(action, PolicyDocument=changed, **arguments) == "MalformedPolicyDocument"
@@ -153,7 +153,7 @@ def test_spelling_of_every_declared_action_is_known():
 )
 def test_deny_that_matches_some_of_its_actions_is_stored_and_reported(iam, statement):
     iam("PutPolicy", PolicyName="p", PolicyDocument=policy(statement))
-    (finding,) = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY, has_level=True))
+    (finding,) = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY))
     assert f"can never match {statement['Action'][1]!r}" in finding.what
 
 
@@ -161,5 +161,5 @@ def test_deny_that_matches_some_of_its_actions_is_stored_and_reported(iam, state
 def test_working_deny_with_an_impossible_bucket_is_stored_and_reported(iam, action):
     document = policy(deny("s3:DeleteObject", [f"{S3}logs/*", f"{S3}Old_Bucket/*"]))
     iam(action, PolicyName="p", PolicyDocument=document)
-    (finding,) = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY, has_level=True))
+    (finding,) = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY))
     assert f"can never match '{S3}Old_Bucket/*'" in finding.what

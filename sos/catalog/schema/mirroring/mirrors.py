@@ -31,8 +31,7 @@ HISTORY_STOPPED_S: Final = 30 * 86_400
 RIGHTS_LAG_MS_MAX: Final = 300_000
 ROUND_OWNER: Final = "round"  # Owns the snapshot that readers see while a task applies a round.
 STAGING_PREFIX: Final = "~/"
-# Among a state's settings, this one holds the source's encoded ``Description``. Level 14 stores it
-# and never applies it, so an upgraded cluster can prepare a failover and still be downgraded.
+# Among a state's settings, this one holds the encoded ``Description``. It is never applied.
 _DESCRIPTION: Final = BucketSetting.CHANGES
 
 
@@ -86,7 +85,7 @@ class SourceState(Struct, frozen=True, kw_only=True):
 
     @property
     def description(self) -> bytes | None:
-        """The encoded ``Description``, unless 0.6.0 has sent or stored this state."""
+        """The encoded ``Description``, or None in a state that release 0.6.0 stored."""
         return dict(self.settings).get(_DESCRIPTION)
 
     def with_description(self, description: bytes) -> SourceState:

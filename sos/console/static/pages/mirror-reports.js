@@ -73,8 +73,7 @@ export function remoteLine(mirror) {
   return line(state, bucket, `${progress(mirror)}, ${contact}; cluster ${cluster}, key ${accessKey}`);
 }
 
-function progress({ lag_s: lagS, is_confirmed: isConfirmed }) {
+function progress({ lag_s: lagS }) {
   if (lagS === null) return "no complete copy yet";
-  const lag = lagS > 0 ? `at most ${duration(lagS)} behind` : "up to date";
-  return isConfirmed ? lag : `${lag} if its first copy has ended`;
+  return lagS > 0 ? `at most ${duration(lagS)} behind` : "up to date";
 }

@@ -1,17 +1,16 @@
 """The operations by which a mirror reads its source. See docs/reference/admin-api.md. Pure.
 
-Arguments go in the query, and the optional ones are in brackets below. The source needs feature
-level 14. Answers have the type ``application/vnd.sos.mirror.v1``. Except for bodies, they are the
-MessagePack arrays of ``sos/service/mirror/messages.py``.
+Arguments go in the query, and the optional ones are in brackets below. Answers have the type
+``application/vnd.sos.mirror.v1``. Except for bodies, they are the MessagePack arrays of
+``sos/service/mirror/messages.py``.
 
-- ``GET /?sos-mirror`` ([``x-skipped``]): The buckets that the key may mirror, in any account, and
-  which are empty or mirrors. On request, also the others that it may know, with the reason, and
-  whether it is the root key.
-- ``POST /BUCKET?sos-mirror`` (``mirror``, [``lineage``], [``base``], [``wait-s``], [``lease-s``],
-  [``x-revision``], [``x-describe``], [``x-level``]): A snapshot's number and time, the first
-  differences from ``base``, and the bucket's settings.
-- ``GET /BUCKET?sos-mirror`` (``mirror``, ``lineage``, ``snapshot``, [``base``], [``cursor``],
-  [``limit``], [``bodies``], [``x-level``]): A page of differences, or without ``base`` of all
+- ``GET /?sos-mirror``: The buckets that the key may mirror, in any account, and which are empty or
+  mirrors. Also the others that it may know, with the reason, and whether it is the root key.
+- ``POST /BUCKET?sos-mirror`` (``mirror``, ``x-level``, [``lineage``], [``base``], [``wait-s``],
+  [``lease-s``], [``x-revision``], [``x-describe``]): A snapshot's number and time, the first
+  differences from ``base``, and a digest of the bucket's protection.
+- ``GET /BUCKET?sos-mirror`` (``mirror``, ``x-level``, ``lineage``, ``snapshot``, [``base``],
+  [``cursor``], [``limit``], [``bodies``]): A page of differences, or without ``base`` of all
   objects in key order.
 - ``GET /BUCKET?sos-mirror-body`` (``mirror``, ``lineage``, ``snapshot``, ``key``, [``start``]): The
   stored bytes of all parts, from the offset ``start``.
@@ -26,16 +25,13 @@ MessagePack arrays of ``sos/service/mirror/messages.py``.
   and ``lineage`` came with that snapshot.
 - If no object has changed, ``POST ?sos-mirror`` waits up to ``wait-s`` seconds (at most 20), and
   then returns ``base``.
-- With ``x-revision``, the answer has a digest of the bucket's protection in place of the settings.
-  If that differs from the argument, the wait ends, and the answer describes the protection and the
-  bucket's users. Users do not change the digest, so a target sends ``none`` once a minute, and for
-  ``sos mirror wait``.
+- ``x-revision`` is the digest that the target knows. If the source's differs, the wait ends, and
+  the answer describes the protection and the bucket's users. Users do not change the digest, so a
+  target sends ``none`` once a minute, and for ``sos mirror wait``.
 - With ``x-describe=1``, the source only describes the protection and the users. It takes no
-  snapshot, and the answer's snapshot is 0. Releases before 0.9.0 ignore the argument.
-- ``x-level`` is the feature level that all members of the target support. Below 21, or without the
-  argument, objects and a default with ``aws:kms`` are sent as SSE-S3. The inventory still has the
-  label, so a verification shows that it is missing.
-- 0.6.0 ignores arguments that start with ``x-``, and an answer has newer fields only on request.
+  snapshot, and the answer's snapshot is 0.
+- ``x-level`` is a feature level that all members of the target support. The source refuses a target
+  below level 21.
 - A page ends after 1,000 keys or about 4 MiB, and can be empty. It includes bodies of up to 16 KiB,
   unless ``bodies`` is 0 or the key had the same body at ``base``. It also omits a shared body above
   1 KiB that is older than ``base``.
@@ -68,8 +64,6 @@ SOS_ACTIONS: Final = (*SNAPSHOT_ACTIONS, MIRROR_BUCKET)
 
 class ListMirrorBuckets(Struct, frozen=True, kw_only=True):
     """The handler authorizes each bucket."""
-
-    names_skipped: bool = False  # A target of 0.6.0 cannot decode the longer answer.
 
 
 class MirrorOperation(SnapshotOperation, frozen=True, kw_only=True):
@@ -124,7 +118,7 @@ _ARGUMENTS: Final[Arguments] = {
     "wait-s": ("wait_s", number_parser(most=WAIT_S_MAX)),
     "x-describe": ("only_describes", number_parser(most=1)),
     "x-level": ("target_level", number_parser()),
-    "x-revision": ("revision", parse_key_argument),  # 0.6.0 ignores only names with this prefix.
+    "x-revision": ("revision", parse_key_argument),
 }
 
 
@@ -152,7 +146,7 @@ declare(
         method="GET",
         resource=Resource.SERVICE,
         selector="sos-mirror",
-        parse=lambda request: ListMirrorBuckets(names_skipped="x-skipped" in request.params),
+        parse=lambda _: ListMirrorBuckets(),
         actions=(),
         key_level=KeyLevel.ADMIN,
         key_scope=KeyScope.ACCOUNT,
