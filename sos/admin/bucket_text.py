@@ -4,7 +4,6 @@ from sos.admin.operations.buckets import BucketRow, FeedRow, SettingRow
 from sos.base.text.durations import format_duration
 from sos.base.text.times import format_time
 from sos.base.text.units import format_bytes
-from sos.shared.differences import describe_readable
 from sos.shared.lifecycle_rule import LifecycleRule
 
 _ENCRYPTION = {
@@ -15,7 +14,7 @@ _ENCRYPTION = {
 
 
 def settings_in(row: BucketRow) -> list[SettingRow]:
-    """Describe the settings that a bucket's row holds. An older node reports no others."""
+    """Describe the settings that a bucket's row holds."""
     facts = (
         ("owner", "account", row.account),
         ("quota", "quota", describe_quota(row)),
@@ -39,19 +38,6 @@ def _pause(row: BucketRow) -> str:
     return f"paused for the {row.lifecycle_paused}; `sos lifecycle show` says why"
 
 
-def describe_exposure(row: BucketRow) -> tuple[str, str]:
-    """Return a word for who can use the bucket without a grant, and its explanation."""
-    if row.exposure:
-        return row.exposure, row.exposure_text
-    # A node of an older release has examined only the policy and the bucket's ACL.
-    if row.is_public:
-        readable = describe_readable(row.public_prefixes)
-        return "public", f"public through {', '.join(row.public_grants)}{readable}"
-    if row.allows_public_acls:
-        return "unchecked", "possibly public through the ACLs of single objects"
-    return "private", "private"
-
-
 def describe_erasure(row: BucketRow) -> str:
     if row.allows_erasure:
         return "follows the cluster's setting (`sos cluster show`)"
@@ -59,7 +45,7 @@ def describe_erasure(row: BucketRow) -> str:
 
 
 def describe_feed(feed: FeedRow) -> str:
-    """Describe a change feed. A node of an older release reports none."""
+    """Describe a change feed."""
     if not feed.keep_s:
         return "disabled"
     state = "enabled" if feed.is_enabled else "disabled"
@@ -76,7 +62,7 @@ def _encryption(row: BucketRow) -> str:
 
 
 def _snapshots(row: BucketRow) -> str:
-    """Describe a bucket's history. A node of an older release reports none."""
+    """Describe a bucket's history."""
     text = f"{row.snapshots:,}, {format_bytes(row.retained_bytes)} retained (logical size)"
     keep_s = row.history_keep_s
     return f"{text}, keeps every state for {format_duration(keep_s)}" if keep_s else text

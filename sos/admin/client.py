@@ -146,7 +146,7 @@ def attempt[Body](
 
 
 def decode[Reply](document: object, kind: type[Reply]) -> Reply:
-    """Ignore unknown fields, and use the defaults for those that an older node omits."""
+    """Ignore unknown fields, and use the defaults for those that the node omits."""
     try:
         return msgspec.convert(document, kind)
     except msgspec.ValidationError as error:

@@ -12,7 +12,7 @@ from sos.status.status_types import MemberStatus
 def raw_space(members: Sequence[MemberStatus]) -> tuple[int, int] | tuple[None, None]:
     """Return the size and the used bytes of the reachable members' disks that accept blobs.
 
-    Both are None while a reachable member reports no disks, as releases before 0.5.0 do.
+    Both are None while a reachable member has not reported its disks.
     """
     pools: dict[tuple[str, int | str], BlobDisk] = {}
     for row in members:

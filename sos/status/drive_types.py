@@ -27,7 +27,6 @@ class DriveState(StrEnum):
 
 
 _WORKING: Final = ("ok", "starting", "waiting", "rebuilding", "retiring", "retired")
-_RELEASED_WAIT: Final = "wait, and take out no drive meanwhile"  # The wording of release 0.7.0.
 
 
 class DriveStatus(Struct, frozen=True, kw_only=True):
@@ -45,7 +44,7 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     is_catching_up: bool = False  # The state is "starting", but the drive already runs.
     is_needed: bool = False  # The drive has failed, and the others may lack some of its data.
     remedy: str = ""
-    should_wait: bool | None = None  # Whether waiting is the whole remedy. 0.7.0 omits it.
+    should_wait: bool | None = None  # Whether waiting is the whole remedy.
     checked_at_ms: int | None = None  # The last test read, if the disk may sleep.
     is_unchecked: bool = False  # A cache answers the test read, so a failure can go unnoticed.
 
@@ -58,11 +57,6 @@ class DriveStatus(Struct, frozen=True, kw_only=True):
     def is_settled(self) -> bool:
         """Whether the drive is in normal service, or has finished retiring."""
         return self.state in (DriveState.OK, DriveState.RETIRED)
-
-    @property
-    def needs_only_time(self) -> bool:
-        """Whether waiting is the whole remedy. Release 0.7.0 reports that only in ``remedy``."""
-        return self.remedy == _RELEASED_WAIT if self.should_wait is None else self.should_wait
 
     def describe(self) -> str:
         """Return the drive and its state as a sentence."""

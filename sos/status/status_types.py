@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from sos.base.disk_health import DiskClass, classify, spare_silent_s_max
+from sos.base.disk_health import DiskClass, classify
 from sos.base.reporting.snapshot_progress import SnapshotProgress
-from sos.base.reporting.status_warnings import StatusWarning, from_released_text
+from sos.base.reporting.status_warnings import StatusWarning
 from sos.base.text.durations import describe_duration
 from sos.status.capacity_types import (
     BlobDisk,
@@ -94,7 +94,7 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     rebuild_bytes: int = 0  # An estimate of the lost files that repair will put on the member.
     compared_at_ms: int | None = None  # A file that has vanished since then may still be counted.
     comparison_steps: int = 0  # Rises while the member's files are compared with the catalog.
-    disk_stalled: bool | None = None  # See ``has_stalled_disk``. An older leader omits it.
+    disk_stalled: bool | None = None  # See ``has_stalled_disk``.
     only_blob_disk_stalled: bool = False  # The member's journal and its other disks still work.
     # The values of ``Broker`` whose client library the member lacked at its start.
     brokers_without_library: list[str] | None = None
@@ -102,10 +102,7 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     @property
     def has_stalled_disk(self) -> bool:
         """Whether the member is connected, but lacks evidence that its disk works."""
-        if self.disk_stalled is not None:
-            return self.disk_stalled
-        # An older leader gives the age of a sync that does not end in place of the typical length.
-        return (self.sync_ms or 0.0) / 1000 >= spare_silent_s_max()
+        return bool(self.disk_stalled)
 
     @property
     def may_sleep(self) -> bool:
@@ -379,7 +376,7 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     lifecycle_paused: bool = False  # The pause of the whole cluster.
     lifecycle_paused_buckets: int = 0  # Without those whose pause is idle.
     master_key: MasterKeyStatus | None = None
-    node_tls: NodeTlsStatus | None = None  # Releases before 0.4.0 have no TLS between nodes.
+    node_tls: NodeTlsStatus | None = None
     webhooks: list[WebhookStatus] = []
     mirrors: list[MirrorStatus] = []
     mirrored_by: list[RemoteMirror] = []
@@ -451,11 +448,6 @@ class UnformedStatus(Struct, frozen=True, kw_only=True):
     coded_warnings: list[StatusWarning] = []  # The same as ``warnings``.
     drives: list[DriveStatus] = []
     advice: str = ""
-
-
-def warnings_of(value: ClusterStatus | UnformedStatus | LeaderTable) -> list[StatusWarning]:
-    """Return the warnings with their codes, whichever release sent them."""
-    return value.coded_warnings or [from_released_text(text) for text in value.warnings or ()]
 
 
 def to_document(value: ClusterStatus | UnformedStatus | LeaderTable) -> dict[str, Any]:

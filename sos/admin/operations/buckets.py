@@ -126,21 +126,20 @@ class BucketRow(Struct, frozen=True, kw_only=True):
     public_grants: tuple[str, ...]
     public_prefixes: tuple[str, ...]
     allows_public_acls: bool
-    lifecycle_paused: Literal["bucket", "cluster"] | None = None
-    default_encryption: Literal["bucket", "cluster"] | None = None
-    default_kms_key: str | None = None  # The key's name, if the bucket's default is aws:kms.
-    changes: FeedRow = FeedRow()
-    snapshots: int = 0
-    retained_bytes: int = 0
-    history_keep_s: int | None = None
-    allows_erasure: bool = True
-    drops_leading_slash: bool = False
-    is_mirror: bool = False
-    mirrored_by: tuple[JsonObject, ...] = ()
-    # An ``ExposureKind`` and its explanation. A node of an older release reports neither.
-    exposure: str = ""
-    exposure_text: str = ""
-    is_lifecycle_pause_idle: bool = False  # The pause is a precaution, and there is no rule.
+    lifecycle_paused: Literal["bucket", "cluster"] | None
+    default_encryption: Literal["bucket", "cluster"] | None
+    default_kms_key: str | None  # The key's name, if the bucket's default is aws:kms.
+    changes: FeedRow
+    snapshots: int
+    retained_bytes: int
+    history_keep_s: int | None
+    allows_erasure: bool
+    drops_leading_slash: bool
+    is_mirror: bool
+    mirrored_by: tuple[JsonObject, ...]
+    exposure: str  # An ``ExposureKind``.
+    exposure_text: str  # Its explanation.
+    is_lifecycle_pause_idle: bool  # The pause is a precaution, and there is no rule.
 
 
 class DeletionProgress(Struct, frozen=True, kw_only=True):

@@ -62,7 +62,7 @@ class Operation[Body, Reply](Struct, frozen=True):
     method: str
     path: str
     body: type[Body]  # The node calls its method ``check``, if it has one.
-    reply: type[Reply]  # A field that an older node omits needs a default.
+    reply: type[Reply]  # A field that the previous release omits needs a default.
     audit: Audit
     errors: tuple[Code, ...] = ()  # besides ``COMMON_CODES``
     needs: Admin | None = None  # without an action, no policy opens the route
@@ -73,7 +73,7 @@ class Operation[Body, Reply](Struct, frozen=True):
     def encode(self, body: Body, signer_secret: str) -> JsonObject:
         """Return the JSON of a request, with its secrets sealed.
 
-        Fields that have their default are omitted, because an older node refuses unknown ones.
+        Fields that have their default are omitted, because a node refuses those it lacks.
         """
         document: JsonObject = msgspec.to_builtins(body)
         if isinstance(body, Struct):
@@ -97,7 +97,6 @@ class Operation[Body, Reply](Struct, frozen=True):
         if isinstance(body, msgspec.StructMeta) and body.__struct_config__.forbid_unknown_fields:
             unknown = sorted(document.keys() - body.__struct_encode_fields__)
             if unknown:
-                # Clients up to 0.7.0 read this wording.
                 message = f"unknown: {', '.join(unknown)}"
                 raise OperationFailed(400, message, Code.UNKNOWN_FIELD, fields=unknown)
         unseal_fields(self.body, document, signer_secret)

@@ -96,7 +96,7 @@ class OwnResults(Struct, frozen=True):
 class RightsByName(Struct, frozen=True):
     rights: dict[str, Rights]
     note: str = ""
-    # The names whose first line grants nothing. Nodes up to 0.8.0 omit this field.
+    # The names whose first line grants nothing.
     denied_first: tuple[str, ...] = ()
 
 

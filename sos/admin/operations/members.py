@@ -15,7 +15,7 @@ from sos.admin.operations.declaration import (
     Operation,
 )
 from sos.base.names.admin_actions import Admin
-from sos.shared.redundancy import AWAY_MAX_S, ERASURE_AFTER_DEFAULT_S
+from sos.shared.redundancy import AWAY_MAX_S
 from sos.status.clock_types import DoubtedJump, DueCounts
 
 
@@ -64,13 +64,13 @@ class Replication(Struct, frozen=True, kw_only=True):
     survives_when_replicated: int  # lost nodes, for a blob that has all its replicas
     survives_voters: int  # lost voters, for the catalog
     survives_zone: bool  # whether blobs and catalog survive the loss of any one zone
-    erasure: str = "off"  # a scheme, or "off"
-    erasure_after_s: int = ERASURE_AFTER_DEFAULT_S
-    encodes_on_arrival: bool = False
-    overhead: float = 0.0  # the bytes on disk for each byte of a large blob, once it has settled
-    survives_when_settled: int = 0  # lost nodes, for such a blob
-    survives_until_converted: int | None = None  # if blobs in an earlier scheme survive fewer
-    survives: int = 0  # lost nodes, for all blobs and the catalog
+    erasure: str  # a scheme, or "off"
+    erasure_after_s: int
+    encodes_on_arrival: bool
+    overhead: float  # the bytes on disk for each byte of a large blob, once it has settled
+    survives_when_settled: int  # lost nodes, for such a blob
+    survives_until_converted: int | None  # if blobs in an earlier scheme survive fewer
+    survives: int  # lost nodes, for all blobs and the catalog
 
 
 class ErasureChange(Struct, frozen=True, kw_only=True):
@@ -79,7 +79,7 @@ class ErasureChange(Struct, frozen=True, kw_only=True):
     before: Replication
     after: Replication
     lowers: bool  # whether large blobs survive fewer lost nodes, or no longer a lost zone
-    raises_level: bool  # whether the change rules out a downgrade
+    raises_level: bool = False  # always false; the commands of 0.9.0 need the field
     size_bytes: int  # of the blobs that change their form
     raw_before_bytes: int
     raw_after_bytes: int
@@ -130,8 +130,7 @@ CHANGE_MEMBERS = Operation(
         result=("state",),
         is_polled=True,
     ),
-    # A lost member of an older release blocks the rotation of a revoked root key. Removing that
-    # member must therefore be possible without a valid root key.
+    # The operator must be able to remove a lost member even while the root key is revoked.
     auth=AuthPolicy(barrier=Barrier.ON_LEADER, directory=DirectoryAccess.IF_ROOT_REVOKED),
 )
 SHOW_SETTINGS = Operation(

@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 from sos.admin.operations.declaration import Audit, AuthPolicy, Barrier, Operation
 
 UsageRange = Literal["hour", "day", "month", "year"]
-MissingReason = Literal["unreachable", "older_release", "no_answer"]
+MissingReason = Literal["unreachable", "no_answer"]
 
 
 class UsageQuery(Struct, frozen=True, forbid_unknown_fields=True):

@@ -11,7 +11,7 @@ from sos.admin.routing import Call
 async def begin_hold(call: Call, new: ops.NewHold) -> ops.HoldRow:
     """Hold garbage collection, and return the id `hold` and the log `index` of the hold.
 
-    A member of an older release gives 409, as do too many holds.
+    Too many holds give 409.
     """
     return await call.stores.holds.begin(new.lease_s)
 

@@ -35,6 +35,6 @@ async def remove_disk(call: Call, disk: ops.NamedDisk) -> DiskRow:
 
 @ROUTES.serves(ops.SET_RETIRING)
 async def set_retiring(call: Call, new: ops.Retiring) -> ops.Recorded:
-    """Make the status warn until a drive is removed. `recorded` is false below feature level 16."""
-    recorded = await call.stores.replication.set_retiring(new.name, is_retiring=new.is_retiring)
-    return ops.Recorded(recorded=recorded)
+    """Make the status warn until a drive is removed. `recorded` is always true."""
+    await call.stores.replication.set_retiring(new.name, is_retiring=new.is_retiring)
+    return ops.Recorded(recorded=True)

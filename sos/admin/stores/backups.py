@@ -5,8 +5,7 @@ from typing import Final
 
 from sos.admin.operations.backups import HoldRow, PauseRow
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.errors import Conflict, FeatureNotEnabled, NotFound
-from sos.base.features import LEVEL_LARGE_STORES
+from sos.base.errors import Conflict, NotFound
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.backups import HOLDS_MAX, CompletedBackup, LifecyclePause, PauseReason
 from sos.catalog.schema.commands import (
@@ -24,10 +23,6 @@ from sos.cluster.reporting.pauses import cluster_pause, is_bucket_pause_idle
 from sos.shared.dates import format_iso_ms
 
 _PAGE_ROWS: Final = 1000
-_UPGRADE_ADVICE: Final = (
-    "needs every member to run this release: upgrade or start the members that `sos status` shows "
-    "as older or not reachable"
-)
 
 
 class GcHolds:
@@ -38,13 +33,10 @@ class GcHolds:
         self._clock = clock
 
     async def begin(self, lease_s: int) -> HoldRow:
-        """Add a hold. Raises: Conflict, if a member is too old or there are too many holds."""
+        """Add a hold. Raises: Conflict, if there are too many holds."""
         # The id is new for each request, so a delayed request cannot revive an expired hold.
         hold = secrets.token_bytes(ID_BYTES)
-        try:
-            await self._member.propose(BeginHold(hold=hold, lease_s=lease_s))
-        except FeatureNotEnabled as error:
-            raise Conflict(f"a backup {_UPGRADE_ADVICE}") from error
+        await self._member.propose(BeginHold(hold=hold, lease_s=lease_s))
         with await OperatorCatalog(self._member).view() as view:
             record = view.backups().find(hold)
         if record is None:
@@ -58,9 +50,6 @@ class GcHolds:
 
     async def narrow(self, hold: bytes, snapshot_index: int) -> None:
         """Renew a hold, and limit it to the blobs of one snapshot. Raises: NotFound, Conflict."""
-        with await OperatorCatalog(self._member).view() as view:
-            if view.level() < LEVEL_LARGE_STORES:  # A backup must not rule out a downgrade.
-                raise Conflict("narrowing a hold needs `sos cluster raise-level`")
         command = RenewHold(hold=hold, snapshot_index=snapshot_index)
         if await self._member.propose(command) != Done():
             await self.renew(hold)  # This raises if the cause is that the hold has ended.
@@ -112,15 +101,12 @@ class LifecyclePauses:
         with await self._catalog.view() as view:
             is_known = bucket is None or view.bucket(bucket) is not None
             if is_known and view.get(LIFECYCLE_PAUSES, bucket or WHOLE_CLUSTER) is None:
-                return False  # A command would raise the feature level for nothing.
+                return False
         only = None if reason is None else PauseReason[reason.upper()]
         return await self._change(ResumeLifecycle(bucket=bucket, if_reason=only))
 
     async def _change(self, command: PauseLifecycle | ResumeLifecycle) -> bool:
-        try:
-            return await self._catalog.propose(command.bucket or "the cluster", command) == Done()
-        except FeatureNotEnabled as error:
-            raise Conflict(f"pausing lifecycle rules {_UPGRADE_ADVICE}") from error
+        return await self._catalog.propose(command.bucket or "the cluster", command) == Done()
 
 
 def _row(name: str, pause: LifecyclePause, *, is_idle: bool) -> PauseRow:

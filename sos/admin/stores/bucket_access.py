@@ -13,13 +13,11 @@ from sos.admin.operations.buckets import AccessPage, AccessRow
 from sos.admin.stores.keys import account_name
 from sos.admin.stores.object_acls import THOROUGH_ROWS, search_object_acls
 from sos.admin.stores.rights import listed_principal
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.text.times import format_time
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord, AccountId, ObjectRecord
 from sos.catalog.schema.security.identities import (
     AnyRecord,
-    FormerGrant,
     IdentityKind,
     IdentityRecord,
     ProviderRecord,
@@ -219,9 +217,7 @@ async def _earlier_sign_ins(
         reader = IdentityReader(view)
         providers = {row.unique_id: row for row in reader.providers() if row.sign_in}
         seals = reader.seals()
-        grants = list(seals[-1].former_grants) if seals else []
-        if seals and view.level() < LEVEL_TRUSTED_TIME:  # No change was recorded.
-            grants = [FormerGrant(provider_id, "", (), now_ms) for provider_id in providers]
+        grants = seals[-1].former_grants if seals else ()
         root = principal_of(AccountId(""), view.formation().owner_id)
     rows = {}
     for grant in grants:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from sos.admin.operations.buckets import DeletionPosition, DeletionProgress
 from sos.admin.stores.catalog import OperatorCatalog, signer_for
-from sos.base.errors import Conflict, FeatureNotEnabled, QueueFull, Unavailable
+from sos.base.errors import Conflict, QueueFull, Unavailable
 from sos.base.limits import UPLOADS_AT_ONCE_MAX
 from sos.base.text.times import format_time
 from sos.base.timing.batch_size import batch_sizes
@@ -84,7 +84,8 @@ class BucketDeletion:
                     command = await keeping_events(command, level, self._read)
                 except QueueFull:
                     break  # The client asks again.
-                if await self._delete_bucket(command):
+                # A rejection means that the bucket has changed meanwhile.
+                if not isinstance(await self._catalog.propose(name, command), Rejection):
                     return DeletionProgress(name=name, state="deleted", position=position, left=0)
         assert position is not None
         is_checking = left > 0 and has_lock(bucket) and not position.is_checked
@@ -184,16 +185,6 @@ class BucketDeletion:
                     f"{_contents(bucket)}, because a version was locked meanwhile: {key!r}"
                 )
         return replace(position, deleted=deleted, is_checked=True)
-
-    async def _delete_bucket(self, command: DeleteBucket) -> bool:
-        """Delete the empty bucket and its uploads. Returns False if it has changed meanwhile."""
-        try:
-            result = await self._catalog.propose(command.bucket, command)
-        except FeatureNotEnabled:
-            if not command.abandons_uploads:
-                raise
-            return await self._delete_bucket(replace(command, abandons_uploads=False))
-        return not isinstance(result, Rejection)
 
     def _clock_note(self, lock: ObjectLock | None) -> str:
         """Explain a lock that has expired by the local clock, but not by the trusted time."""

@@ -10,7 +10,7 @@ from sos.admin.bucket_ranking import Candidates, NotListable
 from sos.admin.operations.bucket_usage import BucketDays, BucketSpace, RankedBucket
 from sos.admin.operations.usage import UsageRange
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.admin.stores.usage import Period, unasked_reason
+from sos.admin.stores.usage import Period
 from sos.catalog.schema.model import BucketRecord, NodeId
 from sos.catalog.schema.results import BucketUsage
 from sos.cluster.local_member import LocalMember
@@ -146,7 +146,7 @@ def _report(name: str, usage: BucketUsage, by_day: dict[int, Reading], today: in
 
 def _peers(member: LocalMember) -> list[NodeId]:
     peers = map(NodeId, sorted(member.raft.members.nodes - {member.node}))
-    return [peer for peer in peers if unasked_reason(member, peer) is None]
+    return [peer for peer in peers if peer in member.connected()]
 
 
 def _last_of_each_day(readings: Iterable[Reading]) -> dict[int, Reading]:

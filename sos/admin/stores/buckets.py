@@ -234,7 +234,7 @@ class Buckets:
             old_s = feed_setting(view, bucket).keep_s
         if keep_s is None:
             keep_s = old_s or KEEP_DEFAULT_S
-        if keep_s != old_s:  # A command could raise the feature level for nothing.
+        if keep_s != old_s:
             await self._catalog.propose(name, SetFeed(bucket=name, keep_s=keep_s))
 
     async def make_public(self, name: str, prefix: str) -> None:
@@ -282,11 +282,11 @@ class Buckets:
         """Change the cluster-wide default. Raises: Conflict, if there is no master key."""
         with await self._catalog.view() as view:
             if not is_enabled and not has_cluster_default(view):
-                return  # A command would raise the feature level for nothing.
+                return
             if is_enabled and view.get(MASTER_KEYS, None) is None:
                 raise Conflict(
-                    "default encryption needs a master key: start every node with this release "
-                    f"and with {MASTER_KEY_SETTING}"
+                    "default encryption needs a master key: start every node with "
+                    f"{MASTER_KEY_SETTING}"
                 )
         await self._catalog.propose("the cluster", SetDefaultEncryption(is_enabled=is_enabled))
         await asyncio.sleep(DEFAULT_WAIT_S)
@@ -325,6 +325,8 @@ def _row(
         drops_leading_slash=bucket.drops_leading_slash,
         allows_erasure=view.get(EXEMPT_BUCKETS, bucket.name) is None,
         is_mirror=bucket.is_mirror,
+        exposure="",
+        exposure_text="",
         mirrored_by=tuple(map(structs.asdict, remote_mirrors(view, [bucket], clock.wall_ms()))),
     )
 

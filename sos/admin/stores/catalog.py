@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from sos.base.errors import FeatureNotEnabled, NotFound, Unavailable
+from sos.base.errors import NotFound, Unavailable
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import AccessKeyId, AccountId, BucketRecord
@@ -40,13 +40,7 @@ class OperatorCatalog:
 
     async def propose(self, name: str, command: Command) -> Result:
         """Commit a command for bucket ``name``. Raises: NotFound, Unavailable, OutcomeUnknown."""
-        try:
-            result = await self._member.propose(command)
-        except FeatureNotEnabled as error:
-            raise FeatureNotEnabled(
-                f"this change of {name} needs every member to run this release: upgrade or start "
-                "the members that `sos status` shows as older or not reachable"
-            ) from error
+        result = await self._member.propose(command)
         if result is Rejection.NO_SUCH_BUCKET:
             raise _no_such_bucket(name)
         if result is Rejection.INVALID_ACCESS_KEY:
@@ -57,7 +51,7 @@ class OperatorCatalog:
 def signer_for(view: View, account: AccountId) -> AccessKeyId:
     """Return the id under which the operator acts for ``account``.
 
-    The root key is preferred, because members of an older release can apply its commands.
+    For the root account that is the root key, so that a revocation also stops a running request.
     """
     root = view.root_key()
     return root.access_key if root.enabled and account == root.account else operator_id(account)

@@ -30,11 +30,7 @@ class Compactions:
         return {row.name: NodeId(row.node) for row in self._member.raft.members.members}
 
     def _obstacle(self, node: NodeId) -> str | None:
-        if self._turns.accepts_requests(node):
-            return None
-        if self._member.peers.report(node) is None:
-            return "it is not reachable"
-        return "it runs an older release"
+        return None if self._turns.accepts_requests(node) else "it is not reachable"
 
     def _row(self, name: str, node: NodeId) -> CompactionRow:
         state = self._turns.state_of(node)

@@ -5,7 +5,6 @@ from typing import Final
 
 from sos.admin.stores.catalog import OperatorCatalog
 from sos.base.errors import Conflict, Unavailable
-from sos.base.features import LEVEL_ERASURE
 from sos.catalog.schema.replicas.erasure import SetBucketErasure
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
 from sos.cluster.local_member import LocalMember
@@ -32,8 +31,6 @@ class Exemptions:
         Raises: Conflict, if another request has reversed the setting.
         """
         async with self._catalog.bucket(name) as (view, _):
-            if not is_exempt and view.level() < LEVEL_ERASURE:
-                return True  # A command would raise the feature level for nothing.
             is_set = is_exempt == (view.get(EXEMPT_BUCKETS, name) is not None)
         if not is_set:
             if resumes:

@@ -5,10 +5,11 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 
 from sos.admin.authentication import Caller
+from sos.admin.console_messages import Rights
 from sos.admin.messages import JsonObject, OperationFailed, Response, error_response, json_response
 from sos.admin.operations.buckets import AccessPage
 from sos.admin.operations.codes import Code
-from sos.admin.operations.identities import RightsByName
+from sos.admin.operations.identities import OwnResults, RightsByName
 from sos.admin.signing import unseal_secret
 from sos.admin.stores.access_changes import stated_grants
 from sos.admin.stores.bucket_access import access_page
@@ -42,8 +43,8 @@ from sos.s3.access.policy.context import global_keys
 from sos.s3.access.reports.explain import Explanation, explain
 from sos.s3.auth.callers import Callers
 from sos.s3.errors import S3Error
-from sos.shared.iam_results import IssuerFinding
-from sos.shared.iam_shapes import Paging
+from sos.shared.iam_results import AccessKey, IssuerFinding
+from sos.shared.iam_shapes import Page, Paging, Single
 
 
 class Identities:
@@ -115,7 +116,7 @@ class Identities:
         try:
             results = await self._directory.run_all(operator, steps, client, changes=changes)
         except S3Error as error:
-            return error_response(error.status, f"{error.code}: {error.message}", error.code)
+            return _refusal(error)
         grants = stated_grants(operator.account, steps)
         notices += await self.effects.of_actions(changes, grants, caller)
         return json_response({"results": [msgspec.to_builtins(result) or {} for result in results]})
@@ -142,7 +143,7 @@ class Identities:
     async def run_own(
         self, login: Login, step: Step, *, client: str, minio_compat: bool, notices: list[str]
     ) -> Response:
-        """Run an action on the caller's keys, and add the rights of the keys that it lists."""
+        """Run an action on the caller's keys, and answer with ``OwnResults`` or IAM's error."""
         callers = Callers(self._member.master_keys.wrapper, self._clock)
         actor = SignedCaller(login.caller, callers, global_keys(login.context))
         changes: list[RecordChange] = []
@@ -150,38 +151,36 @@ class Identities:
             own = own_step(step, actor, minio_compat=minio_compat)
             [reply] = await self._directory.run_all(actor, [own], client, changes=changes)
         except S3Error as error:
-            return error_response(error.status, f"{error.code}: {error.message}", error.code)
-        result = msgspec.to_builtins(reply) or {}
+            return _refusal(error)
         notices += await self.effects.of_actions(changes, (), None)
-        if (session := login.caller.session) and (issued := result.get("AccessKey")):
-            log.info(
-                "sts.session.issued",
-                access_key=issued["AccessKeyId"],
-                principal=login.caller.principal.arn,
-                session=session.name,
-                parent_access_key=login.caller.access_key,
-                subject=session.subject,
-                tags="",
-                expires=issued["Expiration"],
-                client=client,
-            )
-        ids = [key["AccessKeyId"] for key in result.get("AccessKeyMetadata", ())]
+        if isinstance(reply, Single):
+            _log_issued_session(login, reply.content, client)
+        listed_keys: list[AccessKey] = reply.content if isinstance(reply, Page) else []
+        answer = OwnResults(
+            results=[msgspec.to_builtins(reply) or {}],
+            rights=await self._rights_of_own_keys(actor, listed_keys),
+            denials=self._own_denials(actor, minio_compat=minio_compat),
+        )
+        return json_response(msgspec.to_builtins(answer))
+
+    async def _rights_of_own_keys(
+        self, actor: SignedCaller, keys: Sequence[AccessKey]
+    ) -> dict[str, Rights]:
         store = self._member.store
-        now_ms = self._clock.wall_ms()
         listed = await rights_of(
             store,
             await self._indexer.current(store),
             "key",
-            ids,
+            [key.access_key_id for key in keys],
             account=actor.account,
-            now_ms=now_ms,
+            now_ms=self._clock.wall_ms(),
             hides_buckets=True,
         )
-        with store.view() as view:
-            denials = own_denials(self._directory.scope(actor, view), minio_compat=minio_compat)
-        return json_response(
-            {"results": [result], "rights": msgspec.to_builtins(listed.rights), "denials": denials}
-        )
+        return listed.rights
+
+    def _own_denials(self, actor: SignedCaller, *, minio_compat: bool) -> dict[str, str]:
+        with self._member.store.view() as view:
+            return own_denials(self._directory.scope(actor, view), minio_compat=minio_compat)
 
     async def rights(self, account: str, kind: str, names: Sequence[str]) -> RightsByName:
         account_id = await self._keys.find_account(account)
@@ -229,3 +228,24 @@ class Identities:
             )
 
         return await self.read(decide)
+
+
+def _refusal(error: S3Error) -> Response:
+    return error_response(error.status, f"{error.code}: {error.message}", error.code)
+
+
+def _log_issued_session(login: Login, key: AccessKey, client: str) -> None:
+    """Log the temporary credentials that a single sign-on gets in place of a stored key."""
+    if (session := login.caller.session) is None:
+        return
+    log.info(
+        "sts.session.issued",
+        access_key=key.access_key_id,
+        principal=login.caller.principal.arn,
+        session=session.name,
+        parent_access_key=login.caller.access_key,
+        subject=session.subject,
+        tags="",
+        expires=msgspec.to_builtins(key.expiration),
+        client=client,
+    )

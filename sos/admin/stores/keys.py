@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.keys import AccountRow
-from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
+from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.security.access_keys import recorded_creator
 from sos.catalog.schema.commands import (
@@ -26,7 +26,7 @@ from sos.catalog.schema.model import (
     account_named,
     account_number,
 )
-from sos.catalog.schema.results import Rejection, Result
+from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.security.identity_tables import IDENTITIES
 from sos.catalog.store.reading.views import View
 from sos.cluster.bootstrap.formation_record import rotated_access_key
@@ -188,10 +188,8 @@ class AccessKeys:
     ) -> None:
         with self._member.store.view() as view:
             creator = recorded_creator(view, creator)
-        what = "a key with --access write" if limits.objects_only else "this key"
         sealed = self._member.master_keys.seal(pair.secret_key)
-        result = await self._propose(
-            "a key with --expires" if expires_ms else what,
+        result = await self._member.propose(
             CreateAccessKey(
                 access_key=AccessKeyId(pair.access_key),
                 secret_key="" if sealed else pair.secret_key,
@@ -205,7 +203,7 @@ class AccessKeys:
                 account=account,
                 expires_ms=expires_ms,
                 creator=creator,
-            ),
+            )
         )
         if result is Rejection.ACCESS_KEY_EXISTS:
             raise Conflict(
@@ -274,7 +272,7 @@ class AccessKeys:
             buckets=new.buckets,
             prefixes=new.prefixes,
         )
-        if isinstance(await self._propose("changing a key", command), Rejection):
+        if isinstance(await self._member.propose(command), Rejection):
             raise Conflict(f"another request changed or revoked {access_key} first: try again")
         return row
 
@@ -283,15 +281,14 @@ class AccessKeys:
         secret = self._ids.random_bytes(_SECRET_BYTES).hex()
         access = rotated_access_key(self._member.record, secret)
         sealed = self._member.master_keys.seal(secret)
-        result = await self._propose(
-            "rotating the root key",
+        result = await self._member.propose(
             RotateRootKey(
                 access_key=access,
                 secret_key="" if sealed else secret,
                 sealed_secret=sealed,
                 created_ms=self._clock.wall_ms(),
                 replaces=AccessKeyId(replaces),
-            ),
+            )
         )
         if isinstance(result, Rejection):
             return None
@@ -301,24 +298,8 @@ class AccessKeys:
         await self._root_key.refresh()
         return KeyPair(access, secret)
 
-    async def _propose(
-        self, what: str, command: CreateAccessKey | RotateRootKey | SetKeyLimits
-    ) -> Result:
-        """Commit ``command``. If a member is too old for it, the error names ``what``."""
-        try:
-            return await self._member.propose(command)
-        except FeatureNotEnabled as error:
-            raise FeatureNotEnabled(
-                f"{what} needs every member to run this release, and nothing was changed: upgrade "
-                "or start the members that `sos status` shows as older or not reachable"
-            ) from error
-
     async def revoke(self, access_key: str) -> bool:
         """Revoke ``access_key``. Returns False if it is unknown."""
-        if " " in access_key:  # Members below level 16 have no such key, and cannot decode its id.
-            with await self._current_view() as view:
-                if view.access_key(AccessKeyId(access_key)) is None:
-                    return False
         result = await self._member.propose(RevokeAccessKey(access_key=AccessKeyId(access_key)))
         return not isinstance(result, Rejection)
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from sos.admin.operations.members import ErasureChange, Replication
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
-from sos.base.features import LEVEL, LEVEL_ENCODED_BODIES, LEVEL_ERASURE
+from sos.base.errors import Conflict, NotFound, Unavailable
+from sos.base.features import LEVEL
 from sos.blob.erasure.codec import CodecMissing, load_library
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.schema.commands import RaiseLevel
@@ -81,18 +81,13 @@ class ReplicationSettings:
         )
 
     async def set_erasure(
-        self, scheme: Scheme | None, *, may_lower: bool, is_dry_run: bool, is_default: bool = False
+        self, scheme: Scheme | None, *, may_lower: bool, is_dry_run: bool
     ) -> ErasureChange:
-        """Set the erasure scheme. None turns erasure coding off. Raises: Conflict.
-
-        A new scheme also enables encoding on arrival, if every member supports that. A default
-        scheme does not, because only the operator may rule out a downgrade.
-        """
+        """Set the erasure scheme. None turns erasure coding off. Raises: Conflict."""
         encoded = await self._encoded_space(scheme)
         with await self._catalog.view() as view:
             policy = placement_policy(view)
             members = view.members()
-            level = view.level()
             encodable = view.encodable()
             blob_bytes = view.counters().blob_bytes
         if encodable is not None and encodable.position is not None:
@@ -113,8 +108,6 @@ class ReplicationSettings:
         if is_new := scheme != policy.erasure:
             await _check_scheme(scheme, len(staying))
             _check_conversion(after.erasure, conversion, is_room_known=bool(storage))
-        is_chosen = is_new and scheme is not None and not is_default
-        enables_arrival = is_chosen and self._may_enable_arrival()
         if is_new and not is_dry_run:
             if lowers and not may_lower:
                 raise Conflict(
@@ -122,36 +115,17 @@ class ReplicationSettings:
                     "set `confirm` to do it"
                 )
             nodes = changed_capacities(policy, members, storage.get)
-            # The level is raised before the scheme is set. In the other order, a repeat of an
-            # interrupted request would find the scheme unchanged, and skip the level.
-            enables_arrival = enables_arrival and await self._enable_arrival()
             await self._commit("the erasure scheme", SetErasure(scheme=scheme, nodes=nodes))
-        if enables_arrival:
-            after = self._describe(changed, members, level=LEVEL_ENCODED_BODIES)
         return ErasureChange(
             before=before,
             after=after,
             lowers=lowers,
-            raises_level=enables_arrival or (is_new and level < LEVEL_ERASURE),
             size_bytes=conversion.size_bytes,
             raw_before_bytes=conversion.raw_before_bytes,
             raw_after_bytes=conversion.raw_after_bytes,
             is_upper_bound=encodable is None and scheme is not None,
             obstacle=self._obstacle(scheme),
         )
-
-    def _may_enable_arrival(self) -> bool:
-        gate = self._member.consensus.feature_gate
-        may_be_supported = gate.supported_level() >= LEVEL_ENCODED_BODIES or gate.awaits_reports()
-        return may_be_supported and gate.applied_level() < LEVEL_ENCODED_BODIES
-
-    async def _enable_arrival(self) -> bool:
-        """Raise the level. Return False if the leader knows of an older member."""
-        try:
-            await self._member.propose(RaiseLevel(level=LEVEL_ENCODED_BODIES))
-        except FeatureNotEnabled:
-            return False
-        return True
 
     def _obstacle(self, scheme: Scheme | None) -> str:
         """Return a message if too few members are up to encode a blob, and otherwise nothing."""
@@ -169,11 +143,8 @@ class ReplicationSettings:
         """Set the age at which a blob is encoded. None returns to encoding on arrival."""
         with await self._catalog.view() as view:
             policy = placement_policy(view)
-            level = view.level()
-        # The default age means encoding on arrival, unless it is marked as explicit. The mark needs
-        # LEVEL_ENCODED_BODIES. Below that level nothing is encoded on arrival, so the mark is left
-        # out, and a downgrade stays possible.
-        is_explicit = age_s == ERASURE_AFTER_DEFAULT_S and level >= LEVEL_ENCODED_BODIES
+        # The default age means encoding on arrival, unless it is marked as explicit.
+        is_explicit = age_s == ERASURE_AFTER_DEFAULT_S
         command = SetErasureAge(after_s=age_s or ERASURE_AFTER_DEFAULT_S, is_explicit=is_explicit)
         if (command.after_s, is_explicit) != (policy.erasure_after_s, policy.is_age_explicit):
             await self._catalog.propose("the age for encoding", command)
@@ -186,20 +157,13 @@ class ReplicationSettings:
             await self._catalog.propose("the repair delay", SetAwayTime(away_s=delay_s))
         return replace(current, repair_after_s=delay_s)
 
-    async def set_retiring(self, name: str, *, is_retiring: bool) -> bool:
-        """Mark a member as retiring, or clear the mark. Raises: NotFound.
-
-        Return False, and change nothing, if the command would raise the feature level and so rule
-        out a downgrade.
-        """
+    async def set_retiring(self, name: str, *, is_retiring: bool) -> None:
+        """Mark a member as retiring, or clear the mark. Raises: NotFound."""
         with await self._catalog.view() as view:
             node = next((member.node for member in view.members() if member.name == name), None)
-            can_record = view.level() >= LEVEL_ENCODED_BODIES
         if node is None:
             raise NotFound(f"the store has no member {name!r}")
-        if can_record:
-            await self._commit(name, SetRetiring(node=node, is_retiring=is_retiring))
-        return can_record
+        await self._commit(name, SetRetiring(node=node, is_retiring=is_retiring))
 
     async def raise_level(self) -> tuple[int, int]:
         """Activate this release's feature level, and return the levels before and after."""
@@ -265,12 +229,7 @@ class ReplicationSettings:
         )
 
     def _describe(
-        self,
-        policy: PlacementPolicy,
-        members: Sequence[Member],
-        stored: Iterable[Scheme] = (),
-        *,
-        level: int | None = None,
+        self, policy: PlacementPolicy, members: Sequence[Member], stored: Iterable[Scheme] = ()
     ) -> Replication:
         """Compute which losses the data survives with ``policy`` on ``members``.
 
@@ -297,9 +256,7 @@ class ReplicationSettings:
             # To survive the loss of a zone, no zone may hold more than ``parity`` fragments.
             spans_zones &= sum(min(size, scheme.parity) for size in zone_sizes) >= scheme.total
         losses = min([settled_losses, *(stored_scheme.parity for stored_scheme in stored)])
-        level = level or self._member.consensus.feature_gate.applied_level()
-        encodes_on_arrival = policy.encodes_on_arrival and level >= LEVEL_ENCODED_BODIES
-        fresh_losses = settled_losses if encodes_on_arrival else copies - 1
+        fresh_losses = settled_losses if policy.encodes_on_arrival else copies - 1
         return Replication(
             replicas=policy.replicas or "all",
             previous=policy.replicas or "all",
@@ -314,7 +271,7 @@ class ReplicationSettings:
             survives_zone=spans_zones and max(voters.values()) <= voter_losses,
             erasure=str(scheme or "off"),
             erasure_after_s=policy.erasure_after_s,
-            encodes_on_arrival=encodes_on_arrival,
+            encodes_on_arrival=policy.encodes_on_arrival,
             overhead=overhead,
             survives_when_settled=settled_losses,
             survives_until_converted=losses if losses < settled_losses else None,

@@ -13,7 +13,6 @@ from sos.admin.operations.usage import (
     UsageReport,
     UsageTotals,
 )
-from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.node_id import name_of
 from sos.base.reporting.traffic import NO_TRAFFIC, Traffic
 from sos.catalog.schema.model import NodeId
@@ -66,20 +65,11 @@ async def _steps_of(member: LocalMember, node: NodeId, period: Period) -> bytes 
     starts_s = period.starts_s
     if node == member.node:
         steps = member.usage.encoded_steps(starts_s.step, starts_s[0], starts_s[-1])
-    elif reason := unasked_reason(member, node):
-        return reason
+    elif node not in member.connected():
+        return "unreachable"
     else:
         steps = await member.usage_exchange.ask(node, starts_s.step, starts_s[0], starts_s[-1])
     return "no_answer" if steps is None else steps
-
-
-def unasked_reason(member: LocalMember, peer: NodeId) -> MissingReason | None:
-    """Return why a peer cannot be asked for its records, or None if it can."""
-    if peer not in member.connected():
-        return "unreachable"
-    if (report := member.peers.report(peer)) and report.level < LEVEL_TRUSTED_TIME:
-        return "older_release"
-    return None
 
 
 def merge_steps(

@@ -7,7 +7,7 @@ from typing import Any
 import click
 from msgspec.structs import replace
 
-from sos.admin.bucket_text import describe_erasure, describe_exposure, describe_feed, describe_quota
+from sos.admin.bucket_text import describe_erasure, describe_feed, describe_quota
 from sos.admin.client import decode, for_terminal
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.buckets import (
@@ -106,7 +106,7 @@ def _cells(row: BucketRow) -> tuple[str, ...]:
         format_bytes(row.bytes),
         f"{row.versions:,}",
         f"{row.uploads:,}",
-        describe_exposure(row)[0],
+        row.exposure,
         describe_quota(row),
     )
 
@@ -243,17 +243,16 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
     Other policy statements are preserved. The exit code is 1 if the bucket is still open.
     """
     row, document = ask(admin, data, MAKE_PRIVATE, ExistingBucket(name))
-    exposure, _ = describe_exposure(row)
-    is_open = exposure not in ("private", "unchecked")
+    is_open = row.exposure not in ("private", "unchecked")
     if as_json or not is_open:
         print_reply(document, as_json, f"{name} is {_access(row)}")
-    if exposure == "public":
+    if row.exposure == "public":
         grants = for_terminal(", ".join(row.public_grants))
         fail(
             f"{name} is still public through {grants}, which `sos bucket public` did not add: "
             "change that with PutBucketPolicy or PutBucketAcl"
         )
-    if exposure == "public objects":
+    if row.exposure == "public objects":
         fail(
             f"{name} is still {_access(row)}: `sos bucket show {name}` names one; "
             f"change it with PutObjectAcl, or {_DISABLE_ACLS}"
@@ -262,7 +261,7 @@ def private(admin: Address, data: str | None, as_json: bool, name: str) -> None:
         fail(f"{name} is still {_access(row)}: change that with PutBucketPolicy")
     if row.allows_public_acls:  # A node of release 0.9.0 leaves them in effect.
         risk = f"a public ACL would make an object or an unfinished upload in {name} readable"
-    elif exposure == "unchecked":
+    elif row.exposure == "unchecked":
         risk = f"an anonymous upload to {name} may still be readable"
     else:
         return
@@ -402,7 +401,7 @@ def show_changes(admin: Address, data: str | None, as_json: bool, name: str) -> 
 
 
 def _access(row: BucketRow) -> str:
-    return for_terminal(describe_exposure(row)[1])
+    return for_terminal(row.exposure_text)
 
 
 def _read(admin: Address, data: str | None, name: str) -> tuple[BucketRow, object]:

@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec import to_builtins
 
-from sos.admin.bucket_text import describe_exposure, settings_in
+from sos.admin.bucket_text import settings_in
 from sos.admin.client import decode, for_terminal
 from sos.admin.messages import JsonObject
 from sos.admin.operations.buckets import (
@@ -34,7 +34,7 @@ def overview(admin: Address, data: str | None, name: str) -> tuple[JsonObject, l
     facts: dict[str, Sequence[str]] = {label: [text] for label, text in _state(row)}
     settings = ask(admin, data, DESCRIBE_SETTINGS, ExistingBucket(name)).reply.settings
     facts |= {setting.label: setting.lines for setting in settings}
-    facts["access"] = [describe_exposure(row)[1]]
+    facts["access"] = [row.exposure_text]
     access = None
     try:
         access = _fetch_access(admin, data, name)

@@ -256,8 +256,6 @@ def _comparison(change: ErasureChange) -> list[str]:
         lines.append("No node is spare: while one is down, nothing is encoded or rebuilt.")
     if obstacle := change.obstacle:
         lines.append(f"Encoding cannot begin yet: {for_terminal(obstacle)}.")
-    if change.raises_level:
-        lines.append("This raises the feature level, which rules out a downgrade.")
     return lines
 
 

@@ -5,7 +5,13 @@ import json
 import click
 from rich.console import Console
 
-from sos.admin.client import AdminRefused, AdminUnreachable, Converting, WaitingForDiskSpace
+from sos.admin.client import (
+    AdminRefused,
+    AdminUnreachable,
+    Converting,
+    WaitingForDiskSpace,
+    older_node,
+)
 from sos.admin.operations.declaration import NoArguments
 from sos.admin.operations.monitoring import LIST_FINDINGS
 from sos.cli.credentials import data_option, signing_profile
@@ -39,6 +45,8 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
     status = None
     try:
         document = fetch(admin)
+        if document.get("warnings") and "coded_warnings" not in document:
+            fail(older_node(admin))  # The diagnosis would overlook these warnings.
         status = parse_status(document)
         findings = diagnose(document)
     except WaitingForDiskSpace as error:

@@ -46,7 +46,6 @@ from sos.status.status_types import (
     UnformedStatus,
     WaitingNode,
     to_document,
-    warnings_of,
 )
 from sos.status.summary import health_of
 from sos.status.terms import Terms
@@ -372,7 +371,7 @@ def _cluster_warnings(member: LocalMember) -> list[StatusWarning]:
     if member.leader == member.node:
         return leader_warnings(member)
     if (table := _table(member)).warnings is not None:
-        return warnings_of(table)
+        return table.coded_warnings
     return member.membership.discovery.warnings_without_leader() + refused_upload_warnings(member)
 
 

@@ -35,9 +35,7 @@ async def apply_drive_defaults(member: LocalMember, drive_count: int) -> None:
                 try:
                     await settings.set_replicas(REPLICAS, may_lower=True, is_dry_run=False)
                     failpoints.hit("grow.replicas_set")
-                    await settings.set_erasure(
-                        scheme, may_lower=True, is_dry_run=False, is_default=True
-                    )
+                    await settings.set_erasure(scheme, may_lower=True, is_dry_run=False)
                     return
                 except Conflict as error:
                     # The data of a former single node may fit only once all drives have joined.

@@ -24,7 +24,6 @@ from sos.status.status_types import (
     ClusterStatus,
     UnformedStatus,
     parse_status,
-    warnings_of,
 )
 from sos.status.terms import Terms
 
@@ -88,7 +87,9 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
     if isinstance(status, ClusterStatus) and not status.is_member:
         return for_drives(status, [_not_a_member(status)])
     removed = [
-        warning.text for warning in warnings_of(status) if warning.code == WarningCode.NODE_REMOVED
+        warning.text
+        for warning in status.coded_warnings
+        if warning.code == WarningCode.NODE_REMOVED
     ]
     # A removed node is about to exit, and its view of the others is outdated.
     if removed and not status.drives:
@@ -264,7 +265,7 @@ def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
     covered.add((WarningCode.CLOCK_JUMPED, ""))  # ``_check_clock`` reports it.
     unsettled = [drive.name for drive in status.drives if drive.name and not drive.is_settled]
     covered |= {(code, name) for code in WarningCode for name in unsettled}
-    for warning in warnings_of(status):
+    for warning in status.coded_warnings:
         if warning.code == WarningCode.UPLOADS_REFUSED:
             continue  # ``check_uploads`` reports it.
         if (warning.code, warning.peer) not in covered:

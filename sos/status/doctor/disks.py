@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes
-from sos.status.capacity_types import FREE_SHARE_MIN
 from sos.status.doctor.findings import Finding, Severity
 from sos.status.doctor.members import own_name
 from sos.status.doctor.runbooks import Runbook
@@ -50,22 +49,14 @@ def _check_filling(row: MemberStatus, status: ClusterStatus) -> Iterator[Finding
     terms = Terms(status.drives)
     nearly_full = {disk.device or disk.path: disk for disk in row.disks if disk.is_nearly_full}
     for disk in nearly_full.values():
-        subject = f"the disk {printable(disk.path)} of {terms.name(row.name)}"
-        yield _filling(subject, disk.free_bytes, disk.total_bytes, terms)
-    # Releases before 0.5.0 report only the data disk of the node that answered.
-    own = status.disk if not row.disks and row.name == own_name(status) else None
-    if own is not None and own.free_bytes < FREE_SHARE_MIN * own.total_bytes:
-        yield _filling(terms.name(row.name), own.free_bytes, own.total_bytes, terms)
-
-
-def _filling(subject: str, free_bytes: int, total_bytes: int, terms: Terms) -> Finding:
-    return Finding(
-        severity=Severity.NOTE,
-        runbook=Runbook.DISK_FILLING,
-        what=f"{subject} has {format_bytes(free_bytes)} free of {format_bytes(total_bytes)}",
-        do="plan for more room before the reserve is reached; an upload that fits on none of a "
-        f"{terms.node}'s disks is refused even before that",
-    )
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.DISK_FILLING,
+            what=f"the disk {printable(disk.path)} of {terms.name(row.name)} has "
+            f"{format_bytes(disk.free_bytes)} free of {format_bytes(disk.total_bytes)}",
+            do="plan for more room before the reserve is reached; an upload that fits on none of a "
+            f"{terms.node}'s disks is refused even before that",
+        )
 
 
 def _check_flags(row: MemberStatus, terms: Terms) -> Iterator[Finding]:

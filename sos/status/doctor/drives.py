@@ -46,7 +46,7 @@ def for_drives(status: ClusterStatus | UnformedStatus, general: Iterable[Finding
     drives = sorted(status.drives, key=urgency, reverse=True)
     others = [finding for finding in general if not is_effect(finding, drives)]
     unsettled = [drive for drive in drives if not drive.is_settled]
-    needs_only_time = bool(unsettled) and all(drive.needs_only_time for drive in unsettled)
+    needs_only_time = bool(unsettled) and all(drive.should_wait for drive in unsettled)
     is_starting = not status.ready and needs_only_time
     if is_starting and status.quorum_impossible:  # That finding would advise a recovery.
         others = [finding for finding in others if finding.runbook is not Runbook.NO_LEADER]
@@ -62,7 +62,7 @@ def _finding(drive: DriveStatus, status: ClusterStatus | UnformedStatus) -> Find
         runbook = Runbook.DRIVE_NEEDED
     elif drive.has_failed:
         runbook = Runbook.DRIVE_FAILED
-    may_stop_requests = not status.ready and not drive.needs_only_time
+    may_stop_requests = not status.ready and not drive.should_wait
     if drive.is_settled:
         severity = Severity.NOTE
     elif may_stop_requests or (drive.is_needed and status.unreachable_blobs):

@@ -16,7 +16,6 @@ from sos.status.status_types import (
     ClusterStatus,
     MemberStatus,
     UnformedStatus,
-    warnings_of,
 )
 from sos.status.terms import Terms
 
@@ -28,7 +27,7 @@ def own_name(status: ClusterStatus | UnformedStatus) -> str:
 def check_members(status: ClusterStatus) -> Iterator[Finding]:
     terms = Terms(status.drives)
     warned = {
-        warning.peer for warning in warnings_of(status) if warning.code == WarningCode.DISK_HUNG
+        warning.peer for warning in status.coded_warnings if warning.code == WarningCode.DISK_HUNG
     }
     for row in status.members:
         if row.name in warned:

@@ -7,7 +7,7 @@ from sos.base.reporting.status_warnings import WarningCode
 from sos.status.doctor.findings import Finding, Severity
 from sos.status.doctor.members import own_name
 from sos.status.doctor.runbooks import Runbook
-from sos.status.status_types import ClusterStatus, warnings_of
+from sos.status.status_types import ClusterStatus
 from sos.status.terms import Terms
 
 # If one of these findings is present, uploads fail on every node, and that finding's advice already
@@ -22,7 +22,7 @@ def check_uploads(status: ClusterStatus, others: Sequence[Finding]) -> Iterator[
     terms = Terms(status.drives)
     reports = {row.name: row.storage for row in status.members} | {own_name(status): status.storage}
     is_short = any(row.is_short_of_space or row.has_no_blob_disk for row in status.members)
-    for warning in warnings_of(status):
+    for warning in status.coded_warnings:
         if warning.code != WarningCode.UPLOADS_REFUSED:
             continue
         storage = reports.get(warning.peer)

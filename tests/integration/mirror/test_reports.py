@@ -4,16 +4,13 @@ import json
 import re
 from pathlib import Path
 
-import pytest
 from click.testing import CliRunner
 
 from sos.cli.commands import sos
 from tests.support.cluster.mirror_commands import new_key, prefix_key
-from tests.support.cluster.mirrors import TARGET_MASTER_KEY, Sites, put_read_policy, two_sites
-from tests.support.cluster.nodes import ROOT_ACCESS_KEY, Cluster
+from tests.support.cluster.mirrors import TARGET_MASTER_KEY, put_read_policy, two_sites
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY
 from tests.support.cluster.operator import run, run_json
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
-from tests.support.faults.site_link import SiteLink
 
 
 def fill(sites):
@@ -200,26 +197,6 @@ def test_advice_for_a_secret_in_clear_leaves_no_valid_secret_on_the_disk(tmp_pat
         succeed(sites, "wait", "--all", "--timeout", "60s")
         sites.target.stop_node(node)
         assert not is_on_disk(sites.key)
-
-
-@pytest.mark.parametrize("old_site", ["source", "target"])
-def test_all_works_with_0_6_0_at_either_site(tmp_path, old_site):
-    release = checkout(RELEASE_0_6_0, tmp_path)
-    with Cluster(tmp_path / "old", count=1) as old:
-        old.nodes[0].program = release
-        old.start()
-        with Cluster(tmp_path / "new", count=1) as new:
-            new.start()
-            source, target = (old, new) if old_site == "source" else (new, old)
-            with SiteLink([source.nodes[0].s3_port]) as link:
-                sites = Sites(source, target, link)
-                fill(sites)
-                sites.add("--all")
-                assert "may skip further buckets" in succeed(sites, "wait", "--all")
-                assert "plain" in succeed(sites, "list")
-                if source is new:
-                    status = new.nodes[0].status
-                    new.wait(lambda: status()["mirrored_by"][0]["lag_s"] == 0, "it is confirmed")
 
 
 def test_only_the_root_key_of_the_source_gets_a_warning(tmp_path):

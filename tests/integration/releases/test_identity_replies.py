@@ -1,20 +1,20 @@
-"""The identity commands read the replies of 0.6.0, and those of a later release."""
+"""The identity commands read the replies of 0.9.0, and those of a later release."""
 
 import pytest
 
 from sos.cli.identity.client import Client
 from tests.support.cluster.identity import trust
 from tests.support.cluster.operator import refusal, run, run_json
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
-from tests.support.release.upgrades import running_cluster
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
+from tests.support.release.upgrades import site
 
 ISSUER = "https://127.0.0.1/issuer"  # It is never contacted.
 
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
-    program = checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("old"))
-    with running_cluster(tmp_path_factory.mktemp("node"), program) as cluster:
+    program = checkout(RELEASE_0_9_0, tmp_path_factory.mktemp("old"))
+    with site(tmp_path_factory.mktemp("node"), program) as cluster:
         (node,) = cluster.nodes
         run_json(node, "group", "create", "team")
         run_json(node, "user", "create", "alice", "--group", "team", "--policy", "read-only")
@@ -29,9 +29,9 @@ def old(tmp_path_factory):
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("user list", "alice enabled unknown"),
+        ("user list", "alice enabled"),
         ("user show alice", "groups team"),
-        ("user key list alice", "never unknown"),
+        ("user key list alice", "never"),
         ("group show team", "members alice"),
         ("role show deploy", "max session 1h"),
         ("policy list", "AmazonS3ReadOnlyAccess -"),
@@ -41,7 +41,7 @@ def old(tmp_path_factory):
         (f"issuer show {ISSUER}", "client id console"),
     ],
 )
-def test_reply_of_0_6_0_is_shown(old, line, expected):
+def test_reply_of_0_9_0_is_shown(old, line, expected):
     done = run(old, *line.split())
     assert expected in " ".join(done.stdout.split()), (done.stderr, done.exception)
 

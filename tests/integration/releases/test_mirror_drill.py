@@ -1,4 +1,4 @@
-"""Mirrors with upgrades, a replica count, erasure coding, disks, key rotations and restores."""
+"""Mirrors with a replica count, erasure coding, disks, key rotations and restores."""
 
 from contextlib import ExitStack, contextmanager
 
@@ -21,23 +21,21 @@ from tests.support.cluster.past_states import (
     take_snapshot,
     write_generation,
 )
-from tests.support.cluster.releases import RELEASE_0_5_0, checkout
 from tests.support.cluster.restores import back_up, sos_json
 from tests.support.faults.site_link import SiteLink
-from tests.support.release.drills import BUCKETS, check, configure, restart
+from tests.support.release.drills import BUCKETS, check, configure
 from tests.support.release.erasure_drills import fill, fullest_disk, stop_and_verify
 
 NEW_TARGET_KEY = "ef" * 32
 
 
 @contextmanager
-def site(directory, master_key, release):
-    """Start three nodes with two disks each. The first node runs ``release``."""
+def site(directory, master_key):
+    """Start three nodes with two disks each."""
     directory.mkdir()
     with Cluster(directory, environment=QUICK_UNLINKS) as cluster:
         for node in cluster.nodes:
             configure(node, master_key)
-        cluster.nodes[0].program = release
         cluster.start(ready_s=WAIT_S)
         cluster.wait_in_sync(deadline_s=WAIT_S)
         set_replicas(cluster.nodes[1], 2)
@@ -70,33 +68,6 @@ def check_mirrors(source, target):
         run_json(target.nodes[0], "mirror", "wait", bucket, "--timeout", f"{WAIT_S:.0f}s")
         run_json(target.nodes[0], "mirror", "verify", bucket)
     check(target.nodes[-1], states(source))
-
-
-def assert_add_needs_an_upgrade(sites, source_node, target_node):
-    done = sites.mirror("create", "plain", "--from", source_node.endpoint, node=target_node)
-    assert done.exit_code != 0
-    assert "upgrade" in f"{done.output} {done.exception}"
-    assert not sites.target_s3.list_buckets()["Buckets"]
-
-
-def upgrade(sites):
-    """A member with 0.5.0, at either site, prevents a mirror."""
-    source, target = sites.source, sites.target
-    for node in target.nodes[:2]:
-        assert_add_needs_an_upgrade(sites, source.nodes[1], node)
-    restart(target, target.nodes[0])
-    node = target.nodes[0]
-    assert_add_needs_an_upgrade(sites, source.nodes[0], node)
-
-    # An upgraded member of the source accepts the key, so the mirror waits for the other members.
-    sites.source_s3.create_bucket(Bucket="early")
-    assert sites.mirror("create", "early", "--from", source.nodes[1].endpoint).exit_code == 0
-    error = until(lambda: run_json(node, "mirror", "list")[0]["error"], "a finding", WAIT_S)
-    assert "upgrade" in error
-    restart(source, source.nodes[0])
-    run_json(node, "mirror", "wait", "early")
-    run_json(node, "mirror", "delete", "early", "--yes")
-    sites.source_s3.delete_bucket(Bucket="early")
 
 
 def copy_from_degraded_fragments(sites):
@@ -173,11 +144,9 @@ def reverse_the_mirrors(old_source, promoted):
 @pytest.mark.timeout(1800)
 def test_mirrors_survive_every_maintenance_operation(tmp_path):
     """P34, P35."""
-    (tmp_path / "old").mkdir()
-    old = checkout(RELEASE_0_5_0, tmp_path / "old")
     with ExitStack() as stack:
-        source = stack.enter_context(site(tmp_path / "a", MASTER_KEY, old))
-        target = stack.enter_context(site(tmp_path / "b", TARGET_MASTER_KEY, old))
+        source = stack.enter_context(site(tmp_path / "a", MASTER_KEY))
+        target = stack.enter_context(site(tmp_path / "b", TARGET_MASTER_KEY))
         link = stack.enter_context(SiteLink([node.s3_port for node in source.nodes]))
         sites = Sites(source, target, link)
         s3 = sites.source_s3
@@ -185,8 +154,7 @@ def test_mirrors_survive_every_maintenance_operation(tmp_path):
             s3.create_bucket(Bucket=bucket)
         s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
         for bucket in BUCKETS:
-            fill(s3, bucket, "released")
-        upgrade(sites)
+            fill(s3, bucket, "first")
         copy_from_degraded_fragments(sites)
         with no_large_body_is_sent(link):
             change_how_bodies_are_stored(sites)

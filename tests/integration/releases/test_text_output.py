@@ -1,13 +1,16 @@
-"""The commands describe a node of this release and one of 0.9.0, with one format for times."""
+"""The commands of this release and of 0.9.0 read the replies of each other's nodes."""
 
 import re
+import subprocess
+import sys
+from functools import partial
 
 import pytest
 
-from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.operator import run, s3_client
+from tests.support.cluster.nodes import ROOT_SECRET_KEY
+from tests.support.cluster.operator import clean_environment, run, s3_client
 from tests.support.cluster.releases import RELEASE_0_9_0, checkout
-from tests.support.release.upgrades import running_cluster
+from tests.support.release.upgrades import site
 
 TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d[+-]\d\d:\d\d"
 EXPECTED = {
@@ -42,15 +45,28 @@ EXPECTED = {
 }
 
 
-@pytest.mark.parametrize("is_old", [False, True], ids=["this release", "0.9.0"])
-def test_commands_read_the_replies_of_a_node(tmp_path, tmp_path_factory, is_old):
-    tree = checkout(RELEASE_0_9_0, tmp_path_factory.mktemp("old")) if is_old else REPOSITORY
-    with running_cluster(tmp_path, tree, count=1) as cluster:
+def run_released(tree, node, *words):
+    """Return the output of the `sos` in ``tree``."""
+    command = [sys.executable, "-m", "sos", *words, "--admin", f"{node.host}:{node.admin_port}"]
+    environment = clean_environment(SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY)
+    return subprocess.check_output(command, cwd=tree, env=environment, text=True)
+
+
+def run_current(node, *words):
+    done = run(node, *words)
+    assert done.exit_code == 0, (words, done.output)
+    return done.stdout
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("released", ["nothing", "node", "command"])
+def test_commands_read_the_replies_of_a_node(tmp_path, tmp_path_factory, released):
+    old = None if released == "nothing" else checkout(RELEASE_0_9_0, tmp_path_factory.mktemp("old"))
+    sos = partial(run_released, old) if released == "command" else run_current
+    with site(tmp_path, old if released == "node" else None) as cluster:
         (node,) = cluster.nodes
-        assert "created photos" in run(node, "bucket", "create", "photos").stdout
-        assert "enabled" in run(node, "bucket", "changes", "enable", "photos").stdout
+        assert "created photos" in sos(node, "bucket", "create", "photos")
+        assert "enabled" in sos(node, "bucket", "changes", "enable", "photos")
         s3_client(node).put_object(Bucket="photos", Key="key", Body=b"hello")
         for line, pattern in EXPECTED.items():
-            done = run(node, *line.split())
-            assert done.exit_code == 0, (line, done.output)
-            assert re.search(pattern, done.stdout), line
+            assert re.search(pattern, sos(node, *line.split())), line

@@ -361,7 +361,6 @@ _RELEASES_QUICK: Final = """
     integration/releases/test_released_interface.py::TestWithoutNodes
 """
 _RELEASES_FULL: Final = """
-    integration/releases/test_mirror_with_0_7_0.py
     integration/releases/test_released_interface.py
     integration/releases/test_released_stores.py
     integration/releases/test_replay.py

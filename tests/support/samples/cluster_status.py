@@ -37,3 +37,8 @@ def cluster_status(*rows: dict[str, Any], **changes: object) -> dict[str, Any]:
         "warnings": [],
         **changes,
     }
+
+
+def warned(code: str, text: str, peer: str = "") -> dict[str, Any]:
+    """Return the fields of a status that has one warning."""
+    return {"warnings": [text], "coded_warnings": [{"code": code, "text": text, "peer": peer}]}

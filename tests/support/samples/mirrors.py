@@ -45,7 +45,7 @@ from sos.catalog.schema.snapshots.history import TrimHistory
 from sos.mirror.source_state import state_of
 from sos.s3.access.policy.parser import with_bindings
 from sos.service.ingest.messages import encode
-from sos.service.mirror.messages import Description, FailoverFacts, Round
+from sos.service.mirror.messages import Description, FailoverFacts, Round, SourceRights
 from tests.support.samples.catalog import CHECKSUM, MD5, PLAIN, ROOT
 from tests.support.samples.uploads import NOW
 
@@ -191,6 +191,8 @@ MIRROR_ROWS = {
     "mirror_body": (HELD_BODIES, _HELD, _HELD),
     "mirror_leftover": (LEFTOVERS, 9, Leftover(9, _RECORD.staging)),
 }
+# The rights that a source of 0.8.0 sends lack some actions.
+FEW_ACTIONS = SourceRights(actions=("s3:getobject",), holders=(), revoked=(), is_complete=True)
 
 
 def packed(**fields):

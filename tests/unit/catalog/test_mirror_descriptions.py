@@ -11,9 +11,13 @@ from sos.catalog.schema.model import BucketSetting, Quota
 from sos.catalog.schema.results import Done
 from sos.mirror.client import MirrorError
 from sos.mirror.protection import current_differences, plan_promotion
+from sos.service.ingest.messages import encode
+from sos.service.mirror.messages import Description, FailoverFacts
 from sos.service.mirror.source import _revision_of
+from sos.shared.differences import UNCOMPARED_RIGHTS
 from tests.support.samples.mirrors import (
     ADOPT,
+    FEW_ACTIONS,
     POLICY,
     PROMOTE,
     Target,
@@ -59,7 +63,7 @@ def test_an_odd_description_can_be_promoted(target, fields):
     assert b"Deny" in plan.protection.documents[BucketSetting.POLICY]
 
 
-def test_a_state_names_only_settings_that_released_members_decode(target):
+def test_a_later_setting_is_stored_in_the_description(target):
     site = pack_website(Website("index.html", pin=Pin("v1", 7)))
     state = receive(target, packed(settings=((BucketSetting.WEBSITE.value, site),)))
     assert BucketSetting.WEBSITE not in dict(state.settings)
@@ -68,6 +72,24 @@ def test_a_state_names_only_settings_that_released_members_decode(target):
     with target.catalog.store.view() as view:
         promoted = dict(plan_promotion(view, mirror).handover.settings)
     assert unpack_website(promoted[BucketSetting.WEBSITE]).pin == Pin("v1", 0)
+
+
+@pytest.mark.parametrize(
+    "failover",
+    [b"", encode(FailoverFacts(rights=FEW_ACTIONS))],
+    ids=["stored-by-0.7.0", "stored-by-0.8.0"],
+)
+def test_an_older_stored_state_is_promoted_with_its_deny_and_a_note(target, failover):
+    stored = Description(protection=packed(settings=(), failover=failover), users=(), omitted=())
+    state = receive(target, packed()).with_description(encode(stored))
+    target.copy({"a": 1}, settings=state.settings)
+    mirror = target.record
+    with target.catalog.store.view() as view:
+        plan = plan_promotion(view, mirror)
+    assert target.do(replace(PROMOTE, handover=plan.handover)) == Done()
+    assert b"Deny" in plan.protection.documents[BucketSetting.POLICY]
+    (note,) = (found for found in plan.differences if found.aspect == UNCOMPARED_RIGHTS)
+    assert "cannot tell which users and keys were revoked" in note.message
 
 
 def test_the_advice_to_confirm_grants_fits_a_mirror(target):

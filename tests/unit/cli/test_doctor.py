@@ -9,7 +9,9 @@ from sos.status.doctor.diagnosis import diagnose
 from sos.status.doctor.findings import Severity
 from tests.support.samples.cluster_status import cluster_status as _status
 from tests.support.samples.cluster_status import member_row as _row
+from tests.support.samples.cluster_status import warned
 
+FILLING_DISK = {"path": "/data", "free_bytes": 10**10, "total_bytes": 10**12}
 REMOVED = Refusal(code=RefusalCode.REMOVED).text_for_refused
 
 
@@ -49,15 +51,15 @@ def test_full_node_without_a_leader_is_advised_to_free_space() -> None:
 
 
 @pytest.mark.parametrize(
-    ("warning", "anchor"),
+    ("code", "warning", "anchor"),
     [
-        ("2 blobs are damaged or missing on all members", "blobs-are-damaged"),
-        ("n1 takes writes, and has completed none", "writes-stall"),
-        ("a warning of a newer release", "other-warnings"),
+        ("blobs_damaged", "2 blobs are damaged or missing on all members", "blobs-are-damaged"),
+        ("writes_stalled", "n1 takes writes, and has completed none", "writes-stall"),
+        ("later", "a warning of a newer release", "other-warnings"),
     ],
 )
-def test_warning_names_its_runbook(warning, anchor):
-    (finding,) = diagnose(_status(warnings=[warning]))
+def test_warning_names_its_runbook(code, warning, anchor):
+    (finding,) = diagnose(_status(**warned(code, warning)))
 
     assert finding.as_json()["runbook"] == f"docs/operating/runbooks.md#{anchor}"
 
@@ -161,7 +163,7 @@ def test_healthy_cluster_has_no_findings() -> None:
             "replace",
         ),
         (
-            _status(disk={"free_bytes": 10**10, "total_bytes": 10**12, "low": False}),
+            _status(_row("n1", storage={"disks": [FILLING_DISK]}), _row("n2"), _row("n3")),
             Severity.NOTE,
             "9.3 GiB free",
             "plan",
@@ -176,14 +178,16 @@ def test_healthy_cluster_has_no_findings() -> None:
         (_status(blobs_at_risk=3), Severity.AT_RISK, "3 blobs have fewer copies", "wait"),
         (
             _status(
-                leader=None, quorum_impossible=["n2"], warnings=[f"n2 at 1.2.3.4:1: {REMOVED}"]
+                leader=None,
+                quorum_impossible=["n2"],
+                **warned("node_removed", f"n2 at 1.2.3.4:1: {REMOVED}"),
             ),
             Severity.BROKEN,
             "was removed",
             "command",
         ),
         (
-            _status(warnings=["n2 at 1.2.3.4:1: its clock"]),
+            _status(**warned("other", "n2 at 1.2.3.4:1: its clock")),
             Severity.AT_RISK,
             "its clock",
             "correct what the warning names",
@@ -206,19 +210,11 @@ def test_each_problem_is_reported_with_advice(
     assert do in finding.do
 
 
-@pytest.mark.parametrize(
-    "why",
-    [
-        "not reachable: Connection refused",
-        "it does not answer the handshake within 2 s",
-        "silent for 2 s",
-    ],
-)
-def test_unreachable_member_is_reported_once(why: str) -> None:
+def test_unreachable_member_is_reported_once() -> None:
     """The warning about a failed connection is covered by the finding about that member."""
     away = _status(
         _row("n1"), _row("n2"), _row("n3", reachable=False),
-        warnings=[f"n3 at 10.0.0.3:7000: {why}"],
+        **warned("peer_down", "n3 at 10.0.0.3:7000: silent for 2 s", "n3"),
     )  # fmt: skip
 
     assert [finding.what for finding in diagnose(away)] == [
@@ -264,7 +260,11 @@ def test_never_advises_starting_a_node_that_runs_without_its_data() -> None:
         ready=False,
         quorum_impossible=["n2", "n3"],
         without_data={"n2": "damaged", "n3": "empty"},
-        warnings=["n3 runs, but its directory is empty, and rebuilding it requires a leader"],
+        **warned(
+            "peer_without_data",
+            "n3 runs, but its directory is empty, and rebuilding it requires a leader",
+            "n3",
+        ),
     )
     first, *rows = diagnose(status)
     assert [one.what.partition(" (")[0] for one in rows] == [
@@ -300,14 +300,19 @@ def test_failure_at_an_outdated_address_is_not_reported() -> None:
     """A member's seed address is dialed too, and may belong to an earlier node of the same name."""
     rows = _row("n1"), _row("n2"), _row("n3", reachable=False)
     old = "n3 at 10.0.9.3:7000: not reachable: Connection refused"
-    (found,) = diagnose(_status(*rows, warnings=[old]))
+    (found,) = diagnose(_status(*rows, **warned("peer_down", old, "n3")))
     assert found.what.startswith("n3 at 10.0.0.3:7000 is not reachable")
 
 
 def test_quarantine_is_only_a_note() -> None:
     """A rebuilt node keeps its quarantine for inspection, which is no reason to page anyone."""
     (aside,) = diagnose(
-        _status(warnings=["/data/quarantine/x has what this node had before (rot): keep it"])
+        _status(
+            **warned(
+                "data_in_quarantine",
+                "/data/quarantine/x has what this node had before (rot): keep it",
+            )
+        )
     )
     assert (aside.severity, "delete it" in aside.do) == (Severity.NOTE, True)
 
@@ -331,7 +336,12 @@ def test_blobs_are_called_unreachable_only_if_a_member_is_down() -> None:
     assert diagnose(away)[0].what == "3 blobs have no reachable copy: their objects answer 503"
     warning = "3 blobs are damaged on all members"
     (found,) = diagnose(
-        _status(unreachable_blobs=3, blobs_at_risk=3, damaged_blobs=3, warnings=[warning])
+        _status(
+            unreachable_blobs=3,
+            blobs_at_risk=3,
+            damaged_blobs=3,
+            **warned("blobs_damaged", warning),
+        )
     )
     assert found.what == warning
 
@@ -411,5 +421,5 @@ def test_learner_with_a_low_disk_is_only_at_risk() -> None:
 )
 def test_code_of_a_warning_decides_whatever_its_text_says(code, finding):
     text = "/mnt/this node was removed is slow"
-    (found,) = diagnose(_status(warnings=[text], coded_warnings=[{"code": code, "text": text}]))
+    (found,) = diagnose(_status(**warned(code, text)))
     assert (found.what, found.as_json()["code"]) == (text, finding)

@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from sos.admin.stores.space_findings import space_findings
+from sos.base.reporting.status_warnings import StatusWarning
 from sos.base.reporting.telemetry import Log
 from sos.cli.operations.status import show
 from sos.cluster.recovery.rollback_detection import can_spare
@@ -217,16 +218,14 @@ def test_quoted_error_stays_as_it_is():
 
 
 def test_warning_that_names_a_member_comes_with_its_path():
-    (finding,) = diagnose(drive_status({}, {}, warnings=["the resync of d2 has failed"]))
+    (finding,) = diagnose(
+        drive_status({}, {}, coded_warnings=[StatusWarning("other", "the resync of d2 has failed")])
+    )
     assert "d2 is /mnt/disk1" in finding.do
 
 
-@pytest.mark.parametrize("is_released", [False, True])
-def test_start_is_recognized_by_a_field_or_by_the_released_wording(is_released):
+def test_start_is_recognized_whatever_the_wording_of_the_remedy():
     drives = [DriveStatus(name="d1", path="/d1", state="starting")]
     status = to_document(with_drives(UnformedStatus(node="d1@1"), drives))
-    if is_released:
-        del status["drives"][0]["should_wait"]
-    else:
-        status["drives"][0]["remedy"] = "be patient"
+    status["drives"][0]["remedy"] = "be patient"
     assert "the store is starting" in diagnose(status)[0].what

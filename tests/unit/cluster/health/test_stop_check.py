@@ -46,9 +46,8 @@ def test_needed_member_must_not_stop(third, changes, expected):
     assert expected in reasons("n1", third, **changes)[0]
 
 
-@pytest.mark.parametrize("third", [{"disk_stalled": True}, {"sync_ms": 6000.0}])
-def test_member_with_a_stalled_disk_is_no_spare(third):
-    """A leader before 0.9.0 shows the stall only in ``sync_ms``."""
+def test_member_with_a_stalled_disk_is_no_spare():
+    third = {"disk_stalled": True}
     assert reasons("n1", third)[-1] == "there is no evidence that the disks of n3 work"
     assert reasons("n3", third) == []
 

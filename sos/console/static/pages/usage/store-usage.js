@@ -16,7 +16,6 @@ const SHADING = "Gray times have no records, for example because the store was d
 const REASONS = {
   unreachable: "is unreachable",
   no_answer: "did not answer",
-  older_release: "runs an older release",
 };
 
 /**
