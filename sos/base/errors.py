@@ -116,7 +116,7 @@ class ClockFarAhead(Unavailable):
 
 
 class FeatureNotEnabled(Unavailable):
-    """A member runs a release that does not support this operation. Nothing was proposed."""
+    """The operation needs a higher feature level than the cluster has. Nothing was proposed."""
 
 
 class NotAllowed(SosError):

@@ -1,9 +1,10 @@
 """Feature levels: what this build can apply, and how it recognizes data from a newer one. Pure.
 
 Each command, field and behaviour of the state machine has the level of the release that introduced
-it. All members must apply the log identically, so the leader proposes a command only when every
-member supports its level. The first such command raises the catalog's level. From then on, an older
-build can neither start on the catalog nor join. Until then, the cluster can be downgraded.
+it. All members must apply the log identically, so the leader proposes no command above the
+catalog's level. `sos cluster raise-level` raises that level once every member supports the new one,
+and so does the leader after seven days. From then on, an older build can neither start on the
+catalog nor join. Until then, the cluster can be downgraded.
 Likewise, a new file or record format is written only once its level is active. See
 docs/internals/formats.md, "Versions".
 """
@@ -50,8 +51,6 @@ LEVEL_TEAMS: Final = 20
 LEVEL_TRUSTED_TIME: Final = 21
 LEVEL_SAFE_DEFAULTS: Final = 22  # All new formats of 0.10.0 share this level.
 LEVEL: Final = LEVEL_SAFE_DEFAULTS  # The highest level that this build can apply.
-# The lowest level at which a node serves. A catalog below it is migrated first.
-LEVEL_SERVED_MIN: Final = LEVEL_TRUSTED_TIME
 LEVEL_SERVED_MIN: Final = LEVEL_TRUSTED_TIME  # A lower level is migrated before a node serves.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 

@@ -116,6 +116,8 @@ MULTIPART_BYTES_MAX: Final = 50 * 1000**4  # The size of an object uploaded in p
 # CompleteMultipartUpload or AbortMultipartUpload.
 INVOCATION_KEPT_MS: Final = 3600 * 1000
 FINISHED_UPLOAD_MS: Final = 24 * 3600 * 1000
+# The leader raises the feature level by itself once every member has run this release for so long.
+DOWNGRADE_WINDOW_S: Final = 7 * 24 * 3600.0
 PARTS_RELEASED_MAX: Final = 256  # Parts of deleted objects released per log entry: about 5 ms.
 # Uploads of deleted buckets dropped per log entry: 25 to 40 ms with one part each.
 UPLOADS_DROPPED_MAX: Final = 256

@@ -54,6 +54,7 @@ from sos.cluster.schedulers.snapshot_install import SnapshotFetch
 from sos.cluster.time.clocks import ClusterClock
 from sos.cluster.time.ticker import Ticker
 from sos.cluster.time.trusted_clock import TrustedClock
+from sos.cluster.upgrade_timer import UpgradeTimer
 from sos.cluster.usage.exchange import UsageExchange
 from sos.cluster.usage.records import UsageRecords
 from sos.link.server import LinkServer
@@ -98,6 +99,7 @@ class Consensus(Struct, frozen=True, kw_only=True):
     trusted_clock: TrustedClock
     feature_gate: FeatureGate
     migration: Migration
+    upgrade_timer: UpgradeTimer
     proposer: Proposer
     core_proposals: CoreProposals
     barriers: Barriers

@@ -639,6 +639,14 @@ class TestConfig(Struct, frozen=True, kw_only=True):
             "The interval between full comparisons of a member's files with the catalog.",
         ),
     ] = limits.COMPARE_PERIOD_S
+    downgrade_window_s: Annotated[
+        float,
+        Option(
+            "--test-downgrade-window-s",
+            parsers.SECONDS,
+            "How long the leader keeps the old feature level after an upgrade.",
+        ),
+    ] = limits.DOWNGRADE_WINDOW_S
     compaction_settle_s: Annotated[
         float,
         Option(

@@ -19,6 +19,7 @@ from sos.base.errors import (
     StorageFull,
     Unavailable,
 )
+from sos.base.features import LEVEL
 from sos.base.limits import ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX, READ_BARRIER_S_MAX
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
@@ -26,6 +27,10 @@ from sos.link.protocol import DISKS_FULL, Answer, Barrier
 
 # After this long without a leader, the client gets 503.
 _LEADERLESS_S_MAX: Final = READ_BARRIER_S_MAX
+_NEEDS_LEVEL: Final = (
+    f"this needs feature level {LEVEL}: run `sos cluster raise-level` once every member runs "
+    f"SOS {__version__}"
+)
 
 
 def _queue_error(payload: bytes) -> Unavailable:
@@ -152,9 +157,7 @@ class Operations:
             elif answer == Answer.QUEUE_FULL and not operation.was_unknown:
                 self._end(operation, _queue_error(payload))
             elif answer == Answer.NOT_YET and not operation.was_unknown:
-                self._end(
-                    operation, FeatureNotEnabled(f"this needs every node at version {__version__}")
-                )
+                self._end(operation, FeatureNotEnabled(_NEEDS_LEVEL))
             else:
                 operation.was_unknown |= answer == Answer.UNKNOWN
                 self._outbox.append(operation)

@@ -52,7 +52,7 @@ class Answer(IntEnum):
     NO_LEADER = 1  # Not applied. The gateway may retry at once.
     QUEUE_FULL = 2  # Not applied. The client gets SlowDown.
     UNKNOWN = 3  # Possibly applied. A retry must use the same request id.
-    NOT_YET = 4  # Not applied, because some member's release does not know the command.
+    NOT_YET = 4  # Not applied, because the command needs a higher feature level.
 
 
 # The payload of QUEUE_FULL when the leader accepts nothing because too many disks are full.

@@ -92,7 +92,7 @@ def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
         )
     if isinstance(error, FeatureNotEnabled):
         return FeatureNotImplemented(
-            message=f"Not every node of the cluster knows this operation: {error}. {effect}"
+            message=f"The cluster has not finished its upgrade, and {error}. {effect}"
         )
     cause, advice = _cause_and_advice(error)
     return SlowDown(message=f"{cause}. {effect} {advice}.")

@@ -21,7 +21,7 @@ from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.buckets.object_lock import pack_retention
 from sos.catalog.schema.buckets.website import with_own_pin
 from sos.catalog.schema.commands import CreateBucket
-from sos.catalog.schema.feed.notifications import unpack_notifications
+from sos.catalog.schema.feed.notifications import unpack_notifications, with_old_rules
 from sos.catalog.schema.fields import NO_HEADERS, check_checksum_type
 from sos.catalog.schema.model import (
     CANONICAL_ID,
@@ -260,6 +260,9 @@ class BucketImports:
             document = await session.read(lambda view: bind_principals(view, document, policy))
         if new.setting is BucketSetting.WEBSITE and new.setting in present:
             document = with_own_pin(document, present[new.setting])
+        if is_event_rules:
+            level = session.peek(View.level)
+            document = with_old_rules(document, present.get(new.setting, b""), level)
         stored = None if is_event_rules and not unpack_notifications(document) else document
         if present.get(new.setting) == stored:
             return UNCHANGED

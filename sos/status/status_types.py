@@ -359,6 +359,8 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
     version: str = ""
     level: int | None = None
     raisable_level: int | None = None  # Set while `sos cluster raise-level` would raise the level.
+    # The running time until the level rises by itself. None while a member is not connected.
+    level_rises_in_s: int | None = None
     disk: DiskStatus | None = None
     buckets: int = 0
     objects: int = 0
@@ -408,6 +410,20 @@ class ClusterStatus(Struct, frozen=True, kw_only=True):
         count = len(self.doubted_jumps)
         others = f" (the last of {count} jumps)" if count > 1 else ""
         return self.doubted_jumps[-1].describe() + others if count else ""
+
+    def describe_level(self) -> str:
+        """Say when the feature level will rise, or return "" if it cannot be raised."""
+        if self.raisable_level is None:
+            return ""
+        if self.level_rises_in_s is None:
+            when = "once all members are connected and have run this release for seven days"
+        else:
+            remaining = describe_duration(max(self.level_rises_in_s, 1), units_max=2)
+            when = f"after another {remaining} of running time"
+        return (
+            f"the feature level is {self.level}, but can be raised to {self.raisable_level}. It "
+            f"rises by itself {when}, which rules out a downgrade"
+        )
 
     def describe_pauses(self) -> str:
         """Return a sentence that says what is paused where, or "" if nothing is held back."""

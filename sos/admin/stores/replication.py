@@ -170,7 +170,13 @@ class ReplicationSettings:
         with await self._catalog.view() as view:
             before = view.level()
         if before < LEVEL:
-            await self._catalog.propose("the feature level", RaiseLevel(level=LEVEL))
+            try:
+                await self._member.propose(RaiseLevel(level=LEVEL))
+            except FeatureNotEnabled as error:
+                raise FeatureNotEnabled(
+                    "raising the feature level needs every member to run this release: upgrade or "
+                    "start the members that `sos status` shows as older or not reachable"
+                ) from error
         with await self._catalog.view() as view:
             return before, view.level()
 

@@ -60,7 +60,8 @@ cluster.add_command(show)
 def raise_level(admin: AdminEndpoint, data: str | None, yes: bool, as_json: bool) -> None:
     """Raise the cluster to the feature level of its release, once every member is upgraded.
 
-    Older releases can then no longer open the data.
+    Older releases can then no longer open the data. Without this command, the level rises once
+    every member has run the release for seven days.
     """
     if not yes:
         require_terminal("raising the level rules out a downgrade")

@@ -209,6 +209,8 @@ def _feature_lines(state: ClusterStatus) -> Iterator[str]:
     yield from filter(None, (_backup_line(state), state.describe_pauses(), state.describe_doubts()))
     if state.clock is not None and state.clock.may_be_downtime:  # Otherwise it is a warning.
         yield state.clock.describe()
+    if level := state.describe_level():
+        yield level
     yield from _history_lines(state)
     yield from _mirror_lines(state.mirrors)
     yield from (mirror.describe() for mirror in state.mirrored_by[:MIRRORS_SHOWN_MAX])

@@ -357,7 +357,9 @@ class DataDirectory:
 
     def raise_boot(self) -> None:
         """Increment the boot number. Do this before any connection, because peers remember it."""
-        self._write(replace(self._identity, boot=self._identity.boot + 1))
+        boot = self._identity.boot + 1
+        first_boot = self._identity.first_boot or boot
+        self._write(replace(self._identity, boot=boot, first_boot=first_boot))
 
     def write_prepared(self, *, round_number: int, cluster_id: bytes, record: bytes) -> None:
         """Promise to form this cluster. Only a higher round may replace the promise."""

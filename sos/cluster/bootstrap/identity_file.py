@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from sos.base.features import check_version
+from sos.base.features import LEVEL, check_version
 from sos.catalog.schema.codec import has_formation_level
 from sos.catalog.schema.model import NodeId
 from sos.host.storage.atomic_file import decode_document, encode_document
@@ -21,6 +21,7 @@ _VERSION_LEFT_BEHIND: Final = 3
 _VERSION_CHECKPOINTS: Final = 4
 # Written with a formation record that names a level. An older release would take it for damage.
 _VERSION_FORMATION_LEVEL: Final = 5
+_FIRST_BOOT_KEY: Final = f"first_boot_of_level_{LEVEL}"
 
 
 class PreviousIncarnation(Struct, frozen=True, kw_only=True):
@@ -74,6 +75,8 @@ class Identity(Struct, frozen=True, kw_only=True):
       supplies the later ones. It is 0 if nothing was lost.
     - ``knows_more`` means that the node has acknowledged entries that a majority lost.
     - ``allows_checkpoints`` means that the catalog may have a checkpoint record.
+    - ``first_boot`` is the boot since which only releases of this feature level have started here,
+      or 0. Every other release drops the field when it increments ``boot``.
     """
 
     name: str
@@ -86,6 +89,7 @@ class Identity(Struct, frozen=True, kw_only=True):
     repaired: int = 0
     knows_more: bool = False
     allows_checkpoints: bool = False
+    first_boot: int = 0
 
     @property
     def node(self) -> NodeId:
@@ -134,6 +138,8 @@ def encode_identity(identity: Identity, own: FileIdentity) -> bytes:
         document["knows_more"] = 1
     if identity.repaired:
         document["repaired"] = identity.repaired
+    if identity.first_boot:
+        document[_FIRST_BOOT_KEY] = identity.first_boot
     if identity.allows_checkpoints:
         document["version"] = _VERSION_CHECKPOINTS
     if not isinstance(formation, Empty) and has_formation_level(formation.record):
@@ -181,6 +187,7 @@ def parse_identity(data: bytes) -> tuple[Identity, FileIdentity] | None:
         left_behind=document.get("left_behind", 0),
         repaired=document.get("repaired", 0),
         knows_more=bool(document.get("knows_more", 0)),
+        first_boot=document.get(_FIRST_BOOT_KEY, 0),
         allows_checkpoints=bool(
             document.get("checkpoints", document["version"] == _VERSION_CHECKPOINTS)
         ),

@@ -124,10 +124,13 @@ class NodeReport(Message, frozen=True, tag=3):
     has_key_command: bool = False  # The node answers ``RunKeyCommand``.
     # The brokers whose client library the node lacked at its start.
     brokers_without_library: tuple[_Text, ...] = ()
+    release_time_s: wire.Number = 0  # See ``UpgradeTimer.running_s``.
 
     def encode(self) -> bytes:
-        if self.brokers_without_library:
+        if self.release_time_s:
             return wire.encode(self)
+        if self.brokers_without_library:
+            return self._encode_through("brokers_without_library")
         if self.has_key_command:
             return self._encode_through("has_key_command")
         if self.comparison is not None:

@@ -121,6 +121,7 @@ def formed_status(
         version=__version__,
         level=member.consensus.feature_gate.applied_level(),
         raisable_level=member.consensus.feature_gate.raisable_level(),
+        level_rises_in_s=member.consensus.upgrade_timer.remaining_s(),
         disk=DiskStatus(
             free_bytes=member.storage.disk.free_bytes,
             total_bytes=member.storage.disk.total_bytes,

@@ -1,8 +1,8 @@
-"""Decides which feature level the leader may propose (see ``sos.base.features``)."""
+"""Decides to which feature level the leader may raise the catalog (see ``sos.base.features``)."""
 
 from collections.abc import Callable, Collection
 
-from sos.base.features import LEVEL, LEVEL_SERVED_MIN
+from sos.base.features import LEVEL
 from sos.base.names.node_id import name_of
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -11,7 +11,7 @@ from sos.raft.node import RaftNode
 
 
 class FeatureGate:
-    """Keeps commands out of the log until every member's release can apply them."""
+    """Knows the catalog's level, and the level to which the members' releases let it rise."""
 
     def __init__(
         self,
@@ -34,7 +34,7 @@ class FeatureGate:
             return view.level()
 
     def supported_level(self) -> int:
-        """Return the highest level that the leader may propose.
+        """Return the highest level to which the catalog may be raised.
 
         Every member must support the level. So must a rebuilding node, which is briefly absent
         from the member list and will be promoted again automatically.
@@ -46,9 +46,7 @@ class FeatureGate:
         older = {
             name: n for name, n in self._peers.levels_by_name().items() if active <= n < lowest
         }
-        # A forced recovery does not wait for rebuilding nodes, because it needs the level that
-        # makes version ids unique across epochs.
-        if not older or self._raft.is_recovering:
+        if not older:
             return lowest
         with self._store.view() as view:
             is_leaving = {name_of(row.node): row.leaving for row in view.removals()}
@@ -66,15 +64,13 @@ class FeatureGate:
         nodes = [NodeId(row.node) for row in self._raft.members.members if row.node in present]
         return not self._peers.have_reported_levels(nodes)
 
-    def may_raise_to(self, level: int) -> bool:
-        """Return whether the leader may propose ``RaiseLevel(level)``.
+    def is_uncertain(self) -> bool:
+        """Return whether the applied or the supported level may be about to rise on this leader.
 
-        No node serves below ``LEVEL_SERVED_MIN``, so an absent member must not block that level.
+        A new leader has yet to apply the entries of earlier terms.
         """
-        if level == LEVEL_SERVED_MIN > self.applied_level():
-            reported = self._peers.lowest_reported_level(self._raft.members.nodes)
-            return reported >= level and not self.awaits_reports()
-        return level <= self.supported_level()
+        _, applied_term = self._raft.last_applied
+        return applied_term != self._raft.term or self.awaits_reports()
 
     def raisable_level(self) -> int | None:
         """Return the level that `sos cluster raise-level` would activate, if it is needed."""

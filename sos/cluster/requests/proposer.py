@@ -14,7 +14,7 @@ from math import inf
 from typing import Final, Protocol
 
 from sos.base.errors import OutcomeUnknown
-from sos.base.features import LEVEL_BASE, LEVEL_SERVED_MIN
+from sos.base.features import LEVEL_BASE
 from sos.base.limits import COMMIT_S_MAX, ENTRY_BYTES_TARGET, PROPOSALS_QUEUED_MAX
 from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
@@ -41,7 +41,6 @@ _ENTRIES_AT_ONCE: Final = 2
 _ENTRIES_IN_FLIGHT_MAX: Final = 8
 _GATHER_S: Final = 0.005
 _RETRY_S: Final = 0.025
-_RAISE_FOR_MIGRATION: Final = encode_command(RaiseLevel(level=LEVEL_SERVED_MIN))
 
 Row = tuple[bytes, int, bytes]  # (request id, first index, command)
 
@@ -69,24 +68,25 @@ class Proposer:
         *,
         clock: Clock,
         slowdown: Slowdown,
-        lowest_level: Callable[[], int] = lambda: LEVEL_BASE,
-        may_raise_to: Callable[[int], bool] = lambda _: False,
-        awaits_level_reports: Callable[[], bool] = lambda: False,
+        applied_level: Callable[[], int] = lambda: LEVEL_BASE,
+        supported_level: Callable[[], int] = lambda: LEVEL_BASE,
+        is_level_uncertain: Callable[[], bool] = lambda: False,
         first_rows: Callable[[], Sequence[Row]] = tuple,
     ) -> None:
-        """``lowest_level`` returns the highest feature level that every member supports.
+        """The three functions about feature levels are those of ``FeatureGate``.
 
-        ``awaits_level_reports`` returns whether a connected member has yet to report its level.
         ``first_rows`` returns the operations that must precede the others in the next entry.
         """
         self._raft = raft
         self._clock = clock
         self._slowdown = slowdown
-        self._lowest_level = lowest_level
-        self._may_raise_to = may_raise_to
-        self._may_hear_more = awaits_level_reports
+        self._applied_level = applied_level
+        self._supported_level = supported_level
+        self._is_level_uncertain = is_level_uncertain
         self._first_rows = first_rows
-        self.level = LEVEL_BASE  # The highest level that this node has proposed.
+        self._active_level = LEVEL_BASE  # The catalog has at least this level.
+        self.level = LEVEL_BASE  # The highest level to which this node has proposed a raise.
+        self._raising_until_s = -inf  # Until then, that raise may be on its way.
         # Full disks block commits, so a new entry would only time out with an unknown outcome.
         self.is_blocked_by_full_disks = False
         self._queue: deque[tuple[Row, Origin, float]] = deque()  # With the time of arrival.
@@ -147,12 +147,12 @@ class Proposer:
         is_recovering = self._raft.is_recovering
         now = self._clock.monotonic()
         for row in rows[:free_slots]:
-            if is_recovering and row[2] != _RAISE_FOR_MIGRATION:
+            if is_recovering:
                 origin.answer(row[0], Answer.NO_LEADER)
             elif self._may_propose(row[2]):
                 self._queue.append((row, origin, now))
-            # This is normal just after an election, and the gateway retries.
-            elif self._may_hear_more():
+            # This is normal just after an election or a raise, and the gateway retries.
+            elif self._is_level_uncertain() or now < self._raising_until_s:
                 origin.answer(row[0], Answer.NO_LEADER)
             else:
                 origin.answer(row[0], Answer.NOT_YET)
@@ -165,17 +165,20 @@ class Proposer:
             self._loop.call_soon(self.pump)
 
     def _may_propose(self, command: bytes) -> bool:
-        """Return whether every member can apply ``command``.
+        """Return whether the feature level lets ``command`` enter the log.
 
-        A member cannot skip an entry, so any other command must stay out of the log.
+        Apply raises the catalog to the level of any command, which rules out a downgrade. So only
+        ``RaiseLevel`` may exceed the catalog's level, and only if every member can apply it.
         """
         level = command_level(command)
-        if command == _RAISE_FOR_MIGRATION:
-            if not self._may_raise_to(level):
-                return False
-        elif level > LEVEL_BASE and level > self._lowest_level():
+        if level > self._active_level:
+            self._active_level = self._applied_level()
+        if level <= self._active_level:
+            return True
+        if level > self._supported_level() or command != encode_command(RaiseLevel(level=level)):
             return False
         self.level = max(self.level, level)
+        self._raising_until_s = self._clock.monotonic() + COMMIT_S_MAX
         return True
 
     def pump(self) -> None:

@@ -83,7 +83,8 @@ class IdleRounds:
         clock_ms = peers.clock_ms(node)
         disks = () if storage is None else storage.disks
         return (
-            report and replace(report, free_bytes=_rounded(report.free_bytes or 0)),
+            report
+            and replace(report, free_bytes=_rounded(report.free_bytes or 0), release_time_s=0),
             [replace(disk, free_bytes=_rounded(disk.free_bytes), used_bytes=0) for disk in disks],
             storage and storage.refused_uploads,
             peers.disk(node),

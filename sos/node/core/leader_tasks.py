@@ -63,6 +63,7 @@ class LeaderTasks:
             runner(StepWork(due=self._due_hold, reset=self._hold_leases.reset)),
             runner(StepWork(due=self._due_capacities)),
             runner(FeedExpiry(clock).work),
+            runner(StepWork(due=member.consensus.upgrade_timer.due_raise)),
             runner(HistorySteps().work),
         ]
         self._watermark = runner(StepWork(due=self._due_watermark))

@@ -398,6 +398,7 @@ class CoreProcess:
             await self._write_clean_mark(replica.member)
             if (time := replica.member.consensus.trusted_clock.running_time()) is not None:
                 await self._stop_record(replica.member.record).write(time)
+            await replica.member.consensus.upgrade_timer.close()
             await saving_usage
             replica.close()
             # The reason tells the operator what to do next, so it is repeated as the last line.

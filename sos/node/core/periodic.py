@@ -11,7 +11,6 @@ from sos.base import features
 from sos.base.disk_health import stretches_deadlines
 from sos.base.errors import FatalStop
 from sos.base.free_space import Purpose
-from sos.base.reporting.level_notice import last_release_lost
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
@@ -52,7 +51,6 @@ def periodic_tasks(
 ) -> list[PeriodicTask]:
     """Return the periodic tasks that also run while the store is migrated."""
     watchdog = GatewayWatchdog(os.getppid(), checks_max=round(config.test.stopped_reader_s))
-    level_log = _LevelLog(member.consensus.feature_gate.applied_level)
 
     def housekeeping() -> None:
         _check_disk_space(member, gateway_state)
@@ -65,30 +63,11 @@ def periodic_tasks(
             _evict_stuck_readers(member, watchdog)
         leader_tasks.continue_deferred_releases()
         _compare_digests(member)
-        level_log.check()
 
     return [
         PeriodicTask(REPORT_S, reporter.report),
         PeriodicTask(_HOUSEKEEPING_S, housekeeping),
     ]
-
-
-class _LevelLog:
-    """Logs each rise of the feature level, also if an S3 client, a mirror or a start caused it."""
-
-    def __init__(self, applied_level: Callable[[], int]) -> None:
-        self._applied_level = applied_level
-        self._level = applied_level()
-
-    def check(self) -> None:
-        if self._level == features.LEVEL:
-            return
-        previous = self._level
-        self._level = self._applied_level()
-        if release := last_release_lost(previous, self._level):
-            log.warning(
-                "cluster.level.raised", previous=previous, to=self._level, rules_out=release
-            )
 
 
 class Reporter:
@@ -121,6 +100,7 @@ class Reporter:
         """Send one round of reports. Runs twice a second, and when an apply backlog clears."""
         member = self.member
         member.consensus.migration.check_peers()
+        member.consensus.upgrade_timer.update()
         report = self._node_report()
         disk = self._disk_report()
         storage = own_storage(member, self._config)
@@ -192,6 +172,7 @@ class Reporter:
             master_keys_needed=member.master_keys.needed(),
             has_key_command=member.master_keys.wrapper.command is not None,
             brokers_without_library=self._brokers_without_library,
+            release_time_s=member.consensus.upgrade_timer.running_s,
         )
 
     def _disk_report(self) -> DiskReport:

@@ -76,6 +76,7 @@ from sos.cluster.schedulers.snapshot_install import SnapshotFetch, installed_at
 from sos.cluster.time.clocks import ClusterClock
 from sos.cluster.time.ticker import Ticker
 from sos.cluster.time.trusted_clock import RunningTime, TrustedClock
+from sos.cluster.upgrade_timer import ReleaseTimeFile, UpgradeTimer
 from sos.cluster.usage.exchange import UsageExchange
 from sos.cluster.usage.recorder import RECORD_S
 from sos.config.blob_dirs import home_directory
@@ -261,9 +262,9 @@ def _build_consensus(
         raft,
         clock=clock,
         slowdown=given.slowdown,
-        lowest_level=feature_gate.supported_level,
-        may_raise_to=feature_gate.may_raise_to,
-        awaits_level_reports=feature_gate.awaits_reports,
+        applied_level=feature_gate.applied_level,
+        supported_level=feature_gate.supported_level,
+        is_level_uncertain=feature_gate.is_uncertain,
         first_rows=partial(_first_rows, trusted_clock, skips, raft, given.ids),
     )
     core_proposals = CoreProposals(
@@ -290,6 +291,16 @@ def _build_consensus(
             slowdown=given.slowdown,
             ids=given.ids,
             are_disks_full=lambda: proposer.is_blocked_by_full_disks,
+        ),
+        upgrade_timer=UpgradeTimer(
+            raft=raft,
+            peers=peers,
+            gate=feature_gate,
+            connected=transport.connected,
+            file=ReleaseTimeFile(given.disk, given.config.node.data, given.directory.identity),
+            clock=clock,
+            window_s=given.config.test.downgrade_window_s,
+            may_disk_sleep=given.config.node.let_disks_sleep,
         ),
         proposer=proposer,
         core_proposals=core_proposals,

@@ -28,6 +28,7 @@ from sos.cluster.bootstrap.identity import (
 from sos.cluster.bootstrap.identity_file import parse_identity
 from sos.cluster.node_tls import key_file
 from sos.cluster.time.stop_record import STOP_RECORD_NAME
+from sos.cluster.upgrade_timer import RELEASE_TIME_NAME
 from sos.cluster.usage import layout as usage_layout
 from sos.config import addresses_file
 from sos.config.drive_paths import CONVERSION_NAME, RECORD_NAME, STORE_NAME, given_path
@@ -58,6 +59,7 @@ _RUNNING_STATE: Final = (
     addresses_file.FILE_NAME,
     key_file.FILE_NAME,
     BOOTS_NAME,
+    RELEASE_TIME_NAME,
     STOP_RECORD_NAME,
     usage_layout.FILE_NAME,
 )

@@ -24,7 +24,6 @@ def check_level(status: ClusterStatus) -> Iterator[Finding]:
     yield Finding(
         severity=Severity.NOTE,
         runbook=Runbook.UPGRADE_UNFINISHED,
-        what=f"the feature level is {status.level}, but can be raised to {status.raisable_level}"
-        + meanwhile.removesuffix("."),
+        what=status.describe_level() + meanwhile.removesuffix("."),
         do="run `sos cluster raise-level` once you no longer need to downgrade",
     )

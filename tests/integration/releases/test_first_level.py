@@ -3,7 +3,7 @@
 import pytest
 
 from sos.base.errors import EXIT_USAGE
-from sos.base.features import LEVEL
+from sos.base.features import LEVEL, LEVEL_SERVED_MIN
 from tests.support.cluster.fragments import WAIT_S
 from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, Cluster
 from tests.support.cluster.objects import until
@@ -70,3 +70,19 @@ def test_formation_waits_until_a_seed_on_0_9_0_is_upgraded(tmp_path, old):
         cluster.wait_ready(deadline_s=WAIT_S)
 
         assert [node.status()["level"] for node in cluster.nodes] == [LEVEL] * 2
+
+
+def test_cluster_that_0_9_0_creates_waits_for_its_upgrade_and_is_migrated(tmp_path, old):
+    with Cluster(tmp_path, count=2) as cluster:
+        first, second = cluster.nodes
+        first.program = old
+        for node in cluster.nodes:
+            cluster.start_node(node)
+        cluster.wait(lambda: "n1 runs 0.9.0" in read(second.log_path), "advice", deadline_s=WAIT_S)
+
+        first.kill()
+        first.program = REPOSITORY
+        cluster.start_node(first)
+        cluster.wait_ready(deadline_s=WAIT_S)
+
+        assert [node.status()["level"] for node in cluster.nodes] == [LEVEL_SERVED_MIN] * 2

@@ -216,10 +216,6 @@ class Cluster(testing.Cluster):
         """The seed list: the names and addresses of the founding members."""
         return seed_list(self._founders)
 
-    def let_create(self, node: TestNode) -> None:
-        """Make ``node`` the first seed, whose release decides the new cluster's feature level."""
-        self._founders.sort(key=lambda founder: founder is not node)
-
     def arguments(self, node: TestNode) -> list[str]:
         """Return the arguments of the `sos serve` command for ``node``."""
         return [

@@ -100,11 +100,9 @@ def start_release(cluster, commit, release, tmp_path):
 
 
 @contextmanager
-def site(directory, release=None, count=1):
-    """Start a cluster whose last node runs ``release``."""
-    with Cluster(directory, count=count) as cluster:
-        cluster.nodes[-1].program = release or cluster.nodes[-1].program
-        if release:
-            cluster.let_create(cluster.nodes[-1])
+def site(directory, release=None):
+    """Start a single node that runs ``release``."""
+    with Cluster(directory, count=1) as cluster:
+        cluster.nodes[0].program = release or REPOSITORY
         cluster.start()
         yield cluster

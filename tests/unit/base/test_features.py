@@ -20,7 +20,6 @@ from sos.base.features import (
     LEVEL_BASE,
     LEVEL_MULTIPART,
     LEVEL_PAGED_INLINE,
-    LEVEL_RECOVERY_EPOCH,
     LEVEL_UNKNOWN,
 )
 from sos.base.packing import pack, unpack
@@ -142,7 +141,7 @@ def test_a_leader_that_does_not_know_a_command_proposes_none(lowest: int) -> Non
     async def scenario() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
         proposer = Proposer(
-            raft, clock=ManualClock(), slowdown=Slowdown(), lowest_level=lambda: lowest
+            raft, clock=ManualClock(), slowdown=Slowdown(), supported_level=lambda: lowest
         )
         proposer.submit([(b"a" * 16, 1, NEW), (b"b" * 16, 1, b"other")], origin)
         await asyncio.sleep(0)
@@ -160,7 +159,7 @@ def test_rejection_is_retryable_until_all_members_report_their_level() -> None:
     async def scenario() -> None:
         raft, origin, is_early = FakeConsensus(), FakeOrigin(), True
         proposer = Proposer(
-            raft, clock=ManualClock(), slowdown=Slowdown(), awaits_level_reports=lambda: is_early
+            raft, clock=ManualClock(), slowdown=Slowdown(), is_level_uncertain=lambda: is_early
         )
         proposer.submit([(b"a" * 16, 1, NEW)], origin)
         is_early = False
@@ -177,7 +176,7 @@ def test_retry_after_a_shutdown_does_not_read_the_closed_catalog():
     async def scenario():
         raft, origin = FakeConsensus(), FakeOrigin()
         proposer = Proposer(
-            raft, clock=ManualClock(), slowdown=Slowdown(), lowest_level=pytest.fail
+            raft, clock=ManualClock(), slowdown=Slowdown(), applied_level=pytest.fail
         )
         proposer.close()
         proposer.submit([(b"a" * 16, 1, NEW)], origin)
@@ -186,48 +185,50 @@ def test_retry_after_a_shutdown_does_not_read_the_closed_catalog():
     asyncio.run(scenario())
 
 
-def test_after_a_recover_only_the_level_precedes_the_survivors_list() -> None:
-    """Any other command would reuse the number of a lost one, so its gateway must retry."""
+def test_after_a_recover_no_command_precedes_the_survivors_list() -> None:
+    """The command would reuse the number of a lost one, so its gateway must retry."""
 
     async def scenario() -> None:
         raft, origin = FakeConsensus(), FakeOrigin()
         raft.is_recovering = True
-        proposer = Proposer(
-            raft,
-            clock=ManualClock(),
-            slowdown=Slowdown(),
-            lowest_level=lambda: LEVEL_RECOVERY_EPOCH,
-        )
-        early, raising = (
-            encode_command(put("k")),
-            encode_command(RaiseLevel(level=LEVEL_RECOVERY_EPOCH)),
-        )
-        proposer.submit([(b"a" * 16, 1, early), (b"b" * 16, 1, raising)], origin)
+        proposer = Proposer(raft, clock=ManualClock(), slowdown=Slowdown())
+        proposer.submit([(b"a" * 16, 1, encode_command(put("k")))], origin)
         await asyncio.sleep(0)
         assert origin.answers == {b"a" * 16: (Answer.NO_LEADER, b"")}
-        assert (len(raft.entries), proposer.level) == (1, LEVEL_RECOVERY_EPOCH)
+        assert not raft.entries
 
     asyncio.run(scenario())
 
 
-@pytest.mark.usefixtures("next_release")
-def test_the_leader_waits_for_the_last_member() -> None:
-    """A command that the oldest member cannot apply is rejected before it is proposed."""
-
+def test_only_a_raise_that_every_member_supports_may_exceed_the_level() -> None:
     async def scenario() -> None:
-        raft, lowest = FakeConsensus(), 1
+        raft, clock = FakeConsensus(), ManualClock()
+        levels = {"applied": THIS - 1, "supported": THIS - 1}
         proposer = Proposer(
-            raft, clock=ManualClock(), slowdown=Slowdown(), lowest_level=lambda: lowest
+            raft,
+            clock=clock,
+            slowdown=Slowdown(),
+            applied_level=lambda: levels["applied"],
+            supported_level=lambda: levels["supported"],
         )
-        early, late = FakeOrigin(), FakeOrigin()
-        proposer.submit([(b"a" * 16, 1, NEW)], early)
-        lowest = NEXT
-        proposer.submit([(b"a" * 16, 1, NEW)], late)
-        await asyncio.sleep(0)
-        assert early.answers == {b"a" * 16: (Answer.NOT_YET, b"")}
-        assert late.answers == {}
-        assert len(raft.entries) == 1
-        assert proposer.level == NEXT
+        raising = encode_command(RaiseLevel(level=THIS))
+        feature = encode_command(replace(put("k"), is_form=True))
+
+        def refusal(command: bytes) -> Answer | None:
+            origin = FakeOrigin()
+            proposer.submit([(b"a" * 16, 1, command)], origin)
+            return next((answer for answer, _ in origin.answers.values()), None)
+
+        assert refusal(raising) is refusal(feature) is Answer.NOT_YET
+        levels["supported"] = THIS
+        assert refusal(feature) is Answer.NOT_YET
+        assert (proposer.waiting, proposer.level) == (0, LEVEL_BASE)
+
+        assert refusal(raising) is None
+        assert refusal(feature) is Answer.NO_LEADER, "a follower may have applied the raise first"
+        assert (proposer.waiting, proposer.level) == (1, THIS)
+        levels["applied"] = THIS
+        assert refusal(feature) is None
 
     asyncio.run(scenario())
 
@@ -258,7 +259,7 @@ def test_unsupported_level_is_a_definite_rejection() -> None:
         assert operations.answer([(ids[1], Answer.UNKNOWN, b"")])
         operations.take_batches()
         operations.answer([(request_id, Answer.NOT_YET, b"") for request_id in ids])
-        with pytest.raises(FeatureNotEnabled, match="every node at version"):
+        with pytest.raises(FeatureNotEnabled, match="sos cluster raise-level"):
             await first
         assert not second.done()
         operations.end_all()

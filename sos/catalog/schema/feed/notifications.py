@@ -137,11 +137,10 @@ def webhooks_in(stored: bytes) -> list[str]:
 def with_old_rules(stored: bytes, previous: bytes, level: int) -> bytes:
     """Return a new configuration in which a Put rule from before level 22 still receives forms.
 
-    Clients add a rule by writing back all the others. Below that level, every Put rule is old,
-    unless another rule raises the level.
+    Clients add a rule by writing back all the others. Below that level, every Put rule is old.
     """
     rules = unpack_notifications(stored)
-    is_below = max([level, *(rule.content_level() for rule in rules)]) < LEVEL_SAFE_DEFAULTS
+    is_below = level < LEVEL_SAFE_DEFAULTS
     old_rules = unpack_notifications(previous)
     return pack_notifications(
         tuple(

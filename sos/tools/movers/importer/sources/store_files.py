@@ -21,7 +21,7 @@ _NAMES: Final = frozenset(
         *(*OWN_FOLDERS, CONVERSION_NAME, IDENTITY_NAME, RECORD_NAME, "lock", "peers", "node-tls"),
         *("root-keys", "root-keys.pending", "addresses", "console-uploads", "damaged", "region"),
         *("only-member", "restoring", "disks", "disk-owner", "link.sock", "folder_buckets"),
-        *("use-this-drive", "time", "usage_records", "minio-settings"),
+        *("use-this-drive", "time", "usage_records", "minio-settings", "release_time"),
     }
 )
 _PREFIXES: Final = ("rotate-root.", "disk-failed-")
