@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from sos.admin.operations.members import ErasureChange, Replication
 from sos.admin.stores.catalog import OperatorCatalog
-from sos.base.errors import Conflict, NotFound, Unavailable
+from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, Unavailable
 from sos.base.features import LEVEL
 from sos.blob.erasure.codec import CodecMissing, load_library
 from sos.catalog.rules.replicas.placement import placement_policy
