@@ -216,10 +216,7 @@ class Snapshots:
         method, resource = _ROUTES[operation]
         given = {name: str(value) for name, value in arguments.items() if value is not None}
         query = {resource: "", **given}
-        release = "0.7.0" if operation == "CancelBucketTask" else "0.6.0"
-        return Request(
-            name=operation, method=method, bucket=self._bucket, query=query, release=release
-        )
+        return Request(name=operation, method=method, bucket=self._bucket, query=query)
 
 
 def _parse_snapshot(row: _Json) -> Snapshot:

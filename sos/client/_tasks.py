@@ -45,15 +45,10 @@ def parse_task(row: Mapping[str, Any]) -> Task:
         ProtectionDifference(
             **{field.name: item[field.name] for field in fields(ProtectionDifference)}
         )
-        for item in row.get("protection_differences", ())
+        for item in row["protection_differences"]
     )
     lost_objects = tuple(
-        LostObject(key=item["key"], is_kept=item["is_kept"]) for item in row.get("lost_objects", ())
+        LostObject(key=item["key"], is_kept=item["is_kept"]) for item in row["lost_objects"]
     )
-    row = {
-        "lost_count": 0,  # An older release omits it.
-        **row,
-        "protection_differences": differences,
-        "lost_objects": lost_objects,
-    }
+    row = {**row, "protection_differences": differences, "lost_objects": lost_objects}
     return Task(**{field.name: row[field.name] for field in fields(Task)})

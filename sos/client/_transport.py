@@ -38,7 +38,6 @@ class Request:
     bucket: str
     query: Mapping[str, str]
     body: bytes = b""
-    release: str = "0.5.0"  # The first release that has the operation.
 
 
 class Transport:
@@ -68,7 +67,7 @@ class Transport:
         try:
             return parse({} if is_empty else json.loads(response["Policy"]))
         except (KeyError, TypeError, ValueError) as error:
-            message = f"Check that the endpoint is the S3 port of SOS {request.release} or later."
+            message = "Check that the endpoint is the S3 port of SOS 0.9.0 or later."
             response["Error"] = {"Code": "UnexpectedResponse", "Message": message}
             raise UnexpectedResponse(response, request.name) from error
 
