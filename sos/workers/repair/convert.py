@@ -28,7 +28,7 @@ from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Conditions, Planner
 from sos.workers.repair.blob_ages import settled_index
-from sos.workers.repair.messages import Counts, Order, Tally, Task, describe_failure
+from sos.workers.repair.messages import Counts, ListedBlobs, Order, Tally, Task, describe_failure
 from sos.workers.repair.orders import Orders
 from sos.workers.repair.ranges import PAGE_PAUSE_S, records_of
 from sos.workers.repair.rebalance import yield_to
@@ -204,8 +204,8 @@ class Converter:
 
     async def _send(self, phase: str, node: NodeId, blobs: list[BlobId]) -> str:
         """Have ``node`` convert ``blobs``. Return why some are left, or ""."""
-        order = Order(
-            task=Task.CONVERT, conditions=self._conditions, through=max(blobs), blobs=tuple(blobs)
+        order = Order(task=Task.CONVERT, conditions=self._conditions, through=max(blobs)).within(
+            ListedBlobs(tuple(blobs))
         )
         seen = Counts()
 

@@ -6,6 +6,7 @@
 from enum import StrEnum
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.link.jobs import Job
@@ -20,18 +21,48 @@ class Task(StrEnum):
     CONVERT = "convert"  # Give the listed blobs the cluster's scheme, or replicas if it is off.
 
 
+class ListedBlobs(Struct, frozen=True):
+    blobs: tuple[BlobId, ...]
+
+
+class HolderSets(Struct, frozen=True):
+    """The blobs of one scheme whose holders are one of ``sets``."""
+
+    sets: tuple[tuple[NodeId, ...], ...]
+    scheme: Scheme | None  # None for replicas.
+
+
+class AllBlobs(Struct, frozen=True):
+    pass
+
+
+type Scope = ListedBlobs | HolderSets | AllBlobs
+
+
 class Order(Struct, frozen=True, kw_only=True):
-    """A task for one member, over the blobs with ids above ``after`` and up to ``through``."""
+    """One member's task, over the ids of its ``scope`` above ``after`` and up to ``through``."""
 
     task: Task
     conditions: Conditions
     after: bytes = b""
     through: bytes
-    # One of these may narrow the range: to some blobs, or to some holder sets.
+    retries_lost: bool = False  # Also try the blobs without a holder.
+    # The scope travels as three flat fields. Use ``scope`` and ``within`` instead.
     blobs: tuple[BlobId, ...] = ()
     sets: tuple[tuple[NodeId, ...], ...] = ()
-    scheme: Scheme | None = None  # The scheme of the blobs in ``sets``, or None for replicas.
-    retries_lost: bool = False  # Also try the blobs without a holder.
+    scheme: Scheme | None = None
+
+    @property
+    def scope(self) -> Scope:
+        if self.blobs:
+            return ListedBlobs(self.blobs)
+        return HolderSets(self.sets, self.scheme) if self.sets else AllBlobs()
+
+    def within(self, scope: ListedBlobs | HolderSets) -> Order:
+        """Return the same order for another scope."""
+        if isinstance(scope, ListedBlobs):
+            return replace(self, blobs=scope.blobs, sets=(), scheme=None)
+        return replace(self, blobs=(), sets=scope.sets, scheme=scope.scheme)
 
 
 class Counts(Struct, kw_only=True):

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Final
+from typing import Final, assert_never
 
 from msgspec import Struct
 
@@ -21,7 +21,7 @@ from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Change, Encode, Planner, Replace
 from sos.workers.erasure.batches import Recoding, in_batches
-from sos.workers.repair.messages import Counts, Order, Task
+from sos.workers.repair.messages import AllBlobs, Counts, HolderSets, ListedBlobs, Order, Task
 from sos.workers.resync.protocol import Outcomes
 from sos.workers.resync.pull import ROWS
 
@@ -149,29 +149,34 @@ class RangeWalk:
             yield batch
 
     def _share(self) -> AsyncIterator[list[BlobRecord]]:
-        if self._order.blobs:
-            return self._share_of_list()
-        return self._share_of_sets() if self._order.sets else self._share_of_range()
+        match scope := self._order.scope:
+            case ListedBlobs():
+                return self._share_of_list(scope.blobs)
+            case HolderSets():
+                return self._share_of_sets(scope)
+            case AllBlobs():
+                return self._share_of_range()
+            case _:
+                assert_never(scope)
 
-    async def _share_of_list(self) -> AsyncIterator[list[BlobRecord]]:
-        blobs = self._order.blobs
+    async def _share_of_list(self, blobs: tuple[BlobId, ...]) -> AsyncIterator[list[BlobRecord]]:
         for start in range(0, len(blobs), ROWS):
             yield self._access.peek(partial(records_of, blobs[start : start + ROWS]))
 
-    async def _share_of_sets(self) -> AsyncIterator[list[BlobRecord]]:
+    async def _share_of_sets(self, scope: HolderSets) -> AsyncIterator[list[BlobRecord]]:
         """Read the sets round-robin, so that every batch pulls from many holders."""
-        cursors = deque((holders, self._order.after) for holders in self._order.sets)
+        cursors = deque((holders, self._order.after) for holders in scope.sets)
 
         def next_page(view: View) -> list[BlobRecord]:
             holders, after = cursors.popleft()
-            blobs = view.ids_held_by(holders, after, ROWS, self._order.scheme)
+            blobs = view.ids_held_by(holders, after, ROWS, scope.scheme)
             blobs = [blob for blob in blobs if blob <= self._order.through]
             self._counts.examined += len(blobs)
             if len(blobs) == ROWS:
                 cursors.append((holders, blobs[-1]))
-            if self._order.scheme:
+            if scope.scheme:
                 # Most of a set can be another member's share, whose rows need not be read.
-                may_rebuild = self._planner.for_scheme(self._order.scheme).may_rebuild
+                may_rebuild = self._planner.for_scheme(scope.scheme).may_rebuild
                 blobs = [blob for blob in blobs if may_rebuild(self._member.node, blob, holders)]
                 return [*filter(self._is_own_record, records_of(blobs, view))]
             return records_of((blob for blob in blobs if self._is_own_replica(blob, holders)), view)

@@ -26,7 +26,7 @@ from sos.link.jobs import Report
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.replicas.plan import Planner
 from sos.shared.redundancy import Scheme
-from sos.workers.repair.messages import Counts, Order, ResyncMember, Task
+from sos.workers.repair.messages import Counts, HolderSets, Order, ResyncMember, Task
 from sos.workers.repair.orders import Orders
 from sos.workers.replicas.holder_sets import holder_sets
 
@@ -108,7 +108,8 @@ class Resync:
         async for orders, blobs, size_bytes in rounds:
             expected = done + Counts(blobs_total=blobs, bytes_total=size_bytes)
             for order in orders:
-                pulling = nullcontext() if order.scheme else self._pulling[job.node]
+                is_encoded = isinstance(order.scope, HolderSets) and order.scope.scheme
+                pulling = nullcontext() if is_encoded else self._pulling[job.node]
                 async with pulling, task_group() as tasks:
                     urgent = tasks.create_task(send_more_urgent(order))
                     await send(order)
@@ -120,10 +121,10 @@ class Resync:
     async def _more_urgent(self, job: ResyncMember, running: Order) -> AsyncIterator[Order]:
         """Keep yielding orders for the growing sets that are more endangered than ``running``."""
         blob_counts: dict[tuple[Scheme | None, tuple[NodeId, ...]], int] = {}
-        while running.sets:
+        while isinstance(scope := running.scope, HolderSets):
             await asyncio.sleep(_URGENT_CHECK_S)
             planner = self._access.peek(partial(Planner.of, job.conditions))
-            spare = _spare_files(running.sets[0], running.scheme, planner)
+            spare = _spare_files(scope.sets[0], scope.scheme, planner)
             urgent = {
                 (holder_set.scheme, holder_set.holders): holder_set
                 async for holder_set in holder_sets(self._access)
@@ -188,7 +189,7 @@ def _by_urgency(sets: list[HolderSet], order: Order, planner: Planner) -> list[O
     for _, equally_urgent in groupby(sorted(sets, key=urgency), urgency):
         while order_sets := tuple(islice(equally_urgent, _ORDER_SETS)):
             holders = tuple(holder_set.holders for holder_set in order_sets)
-            orders.append(replace(order, sets=holders, scheme=order_sets[0].scheme))
+            orders.append(order.within(HolderSets(holders, order_sets[0].scheme)))
     return orders
 
 
