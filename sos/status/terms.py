@@ -1,14 +1,9 @@
 """The words with which findings and warnings refer to nodes or to drives. Pure."""
 
 from collections.abc import Iterable, Sequence
-from typing import Final
 
 from sos.base.reporting.log_text import printable
 from sos.status.drive_types import DriveStatus
-
-ROLES_NEED_UPGRADE: Final = (
-    "roles need feature level 9: upgrade every member to sos 0.5.0 or later, and start it"
-)
 
 
 class Terms:

@@ -6,6 +6,7 @@ import pytest
 
 from sos.base.reporting.level_notice import RELEASE_LEVELS
 from tests.support.cluster import backups
+from tests.support.cluster.node_tls import wait_required
 from tests.support.cluster.objects import content
 from tests.support.cluster.operator import run_process, s3_client
 from tests.support.cluster.past_states import call, run_task, state_of
@@ -64,6 +65,7 @@ def test_store_opens_whole(tmp_path, release):
         cluster.start(ready_s=WAIT_S)
 
         fixture.check(node)
+        wait_required(cluster)  # Stores of 0.3.0 and older have no TLS state.
         check_changes(node, release)
         assert cluster.stop_node(node, deadline_s=WAIT_S) == 0
         verify(node)
