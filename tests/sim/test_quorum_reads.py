@@ -180,8 +180,8 @@ def test_catch_up_that_fails_does_not_pass_the_read(run, monkeypatch):
     assert run.cluster.world.counts["fallback_writes"]
 
 
-def test_last_index_of_an_older_leader_is_not_taken_for_a_commit(run, monkeypatch):
-    """P8, P12: the previous release publishes no commit index, and its log may be uncommitted."""
+def test_last_index_of_a_leader_is_not_taken_for_a_commit(run, monkeypatch):
+    """P8, P12: a new leader publishes no commit index, and its log may be uncommitted."""
     reply_of, counts = Reply.of, run.cluster.world.counts
     monkeypatch.setattr(
         Reply, "of", lambda number, own: reply_of(number, own and own._replace(commit_index=0))

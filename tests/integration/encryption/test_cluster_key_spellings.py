@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from sos.config.cluster_key import key_spellings
+from sos.peer.plain import blob as plain
 from tests.support.cluster import blob_nodes
 from tests.support.cluster.node_ports import close_all, connected, credentials_of, make_node, until
 
@@ -60,6 +61,21 @@ def test_blob_port_connects(caller, callee, has_tls, tmp_path):
         await two.close()
 
     asyncio.run(scenario())
+
+
+def test_blob_port_of_0_9_0_may_prove_the_key_with_its_mark(tmp_path, monkeypatch):
+    receive = plain.receive
+    marked = b"\xef\xbb\xbf" + blob_nodes.KEY
+    monkeypatch.setattr(
+        plain, "receive", lambda channel, _, **rest: receive(channel, marked, **rest)
+    )
+
+    async def test(made):
+        for node in made:
+            node.set_tls(is_enabled=False)
+        await made[0].peers.ping(made[1].address)
+
+    blob_nodes.run(tmp_path, 2, test)
 
 
 def test_a_key_of_blanks_does_not_admit_an_empty_key():

@@ -1221,7 +1221,7 @@ MUTANTS: Final = (
         bug="A gateway gives its core a leader's last index as a commit index.",
         promises=("P12",),
         edits=[Edit("QuorumReads._may_catch_up", "leader.standing == ANY_standing", "True")],
-        tests={"sim": ["test_last_index_of_an_older_leader_is_not_taken_for_a_commit"]},
+        tests={"sim": ["test_last_index_of_a_leader_is_not_taken_for_a_commit"]},
     ),
     Mutant(
         name="M89",
