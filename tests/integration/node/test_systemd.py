@@ -1,5 +1,6 @@
 """A node's side of systemd's protocols. tests/deployed runs the units under systemd itself."""
 
+import asyncio
 import os
 import re
 import secrets
@@ -9,9 +10,12 @@ import string
 import struct
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 
+from sos.node.supervision import systemd
+from sos.status.migration import MigrationStatus, MigrationStep
 from tests.support.cluster.backups import PASSPHRASE
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.generated_https import generated_https_node
@@ -33,6 +37,13 @@ class Notifications:
         text, [(_, _, credentials)], _, _ = self._receiver.recvmsg(100, 100)
         sender, _, _ = struct.unpack("3i", credentials)
         assert (text, sender) == (b"READY=1", main_process.pid)
+
+    def take(self):
+        """Return the messages that have arrived."""
+        messages = []
+        while not self.is_empty():
+            messages.append(self._receiver.recv(1000).decode())
+        return messages
 
     def is_empty(self):
         return not select.select([self._receiver], [], [], 0)[0]
@@ -87,6 +98,39 @@ def test_start_lasts_until_the_end_of_a_conversion(tmp_path, notifications):
         pause.unlink()
         notifications.wait_ready(process)
         assert keys(server.store.client())
+
+
+def follow_migration(notifications, monkeypatch, statuses):
+    """Return the messages of a core whose migration has one of ``statuses`` in each second."""
+    monkeypatch.setenv("NOTIFY_SOCKET", notifications.variables["NOTIFY_SOCKET"])
+    config = SimpleNamespace(is_converting=False, node=SimpleNamespace(single_process=True))
+    slowdown = SimpleNamespace(disk_stretched=lambda seconds: seconds)
+    remaining, messages = iter(statuses), []
+
+    async def pass_second(_):
+        messages.extend(notifications.take())
+
+    with monkeypatch.context() as patches:
+        patches.setattr(asyncio, "sleep", pass_second)
+        asyncio.run(systemd.follow_start(config, slowdown, lambda: next(remaining, None)))
+    return [message.split("\n") for message in messages + notifications.take()]
+
+
+def test_advancing_migration_keeps_the_start_open(notifications, monkeypatch):
+    statuses = [MigrationStatus(step=MigrationStep.INDEX, text=f"{done}%") for done in range(100)]
+
+    *progress, cleared, ready = follow_migration(notifications, monkeypatch, statuses)
+
+    assert progress == [[f"STATUS={row.text}", "EXTEND_TIMEOUT_USEC=90000000"] for row in statuses]
+    assert (cleared[0], ready) == ("STATUS=", ["READY=1"])
+
+
+def test_migration_that_waits_for_other_nodes_does_not_block_the_boot(notifications, monkeypatch):
+    waiting = MigrationStatus(step=MigrationStep.WAITING, text="n2 runs 0.9.0")
+
+    messages = follow_migration(notifications, monkeypatch, [waiting] * 100)
+
+    assert [lines[0] for lines in messages] == ["STATUS=n2 runs 0.9.0", "READY=1", "STATUS="]
 
 
 def test_start_that_the_core_refuses_is_an_error_and_never_ready(machine, notifications):

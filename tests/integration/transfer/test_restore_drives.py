@@ -15,8 +15,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from sos.base.features import LEVEL_SERVED_MIN
 from sos.base.limits import KIB, MIB
-from tests.support.cluster import backups
+from tests.support.cluster import backups, nodes
 from tests.support.cluster.drives import WAIT_S, Machine
 from tests.support.cluster.encryption import SSE_S3
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
@@ -36,6 +37,7 @@ from tests.support.cluster.restores import (
 from tests.support.faults import tmpfs
 from tests.support.faults.capabilities import needs
 from tests.support.faults.points import armed
+from tests.support.release.fixtures import Fixture, Questioner
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -113,6 +115,24 @@ def test_restored_drives_start_in_minio_mode_and_survive_a_loss_at_once(original
         machine.wait_ready(2)
         assert versions(machine.client(attempts=5), "data") == original.versions
         assert machine.status()["replication"]["erasure"] == "2+1"
+
+
+def test_backup_of_an_older_release_is_migrated_on_the_drives(tmp_path):
+    fixture, machine = Fixture("0.6.0", tmp_path), new_machine(tmp_path / "drives")
+    machine.variables["SOS_MASTER_KEY"] = nodes.MASTER_KEY
+    with fixture.own_time() as clock:
+        machine.variables |= clock
+
+        done = restore(tmp_path / "backup", machine)
+
+        with start_as_printed(machine, done):
+            machine.wait_ready(3)
+            assert machine.status()["level"] == LEVEL_SERVED_MIN
+            node = SimpleNamespace(endpoint=f"http://127.0.0.1:{machine.s3_port}")
+            with Questioner(node, fixture.manifest["credentials"]) as questioner:
+                for question, answer in fixture.manifest["answers"]["basics"]:
+                    if "get_object" in question and "Body" in answer:
+                        assert questioner.ask(question)["Body"] == answer["Body"]
 
 
 @pytest.mark.long
