@@ -48,7 +48,7 @@ _FORGET_PEER_S: Final = 5.0
 # A refused peer of ``_OLDEST_PEER`` is heard again after this time, as its level may have risen.
 _REFUSE_S: Final = 10.0
 _LOG_PERIOD_S: Final = 10.0
-_QUIET_WAIT_S: Final = 3.0  # Every start waits this long for a leader, which needs no warning.
+_QUIET_WAIT_S: Final = 3.0  # A start may wait this long for a leader without a warning.
 
 
 def remaining_step(view: View) -> MigrationStep | None:
@@ -90,7 +90,7 @@ class Migration:
         self._are_disks_full = are_disks_full
         self._started_at_s = clock.monotonic()
         self._older: dict[str, _OlderPeer] = {}  # By name.
-        self._logged: tuple[MigrationStep, list[str]] | None = None
+        self._logged: tuple[str, list[str]] | None = None  # The step and the older peers.
         self._logged_at_s = -inf
         with store.view() as view:
             self._step = remaining_step(view)
@@ -163,7 +163,9 @@ class Migration:
             if (report := self._peers.report(peer)) is None:
                 continue
             if report.level < LEVEL_SERVED_MIN:
-                self._refuse(peer, report.version, "needs 0.9.0 or later on every node", inf)
+                self._refuse(
+                    peer, report.version, f"needs {_OLDEST_PEER} or later on every node", inf
+                )
             elif not self._is_level_committed and self._is_known_below(peer):
                 why = f"waits for feature level {LEVEL_SERVED_MIN}: run `sos cluster raise-level`"
                 self._refuse(peer, report.version, why, _REFUSE_S)
@@ -280,16 +282,16 @@ class Migration:
     def _log_progress(self) -> None:
         """Log each new step or reason to wait, and the progress at intervals."""
         now = self._clock.monotonic()
-        if now - self._logged_at_s < 1 or (status := self.status()) is None:
+        if self._logged == (self._step, []) and now - self._logged_at_s < _LOG_PERIOD_S:
             return
-        is_same = self._logged == (status.step, status.older)
+        if (status := self.status()) is None:
+            return
         if status.is_advancing:
-            if is_same and now - self._logged_at_s < _LOG_PERIOD_S:
-                return
             log.info("migration.progress", step=status.step, text=status.text)
-        elif is_same or (not status.older and now - self._started_at_s < _QUIET_WAIT_S):
-            return
         else:
+            is_due = status.older or now - self._started_at_s >= _QUIET_WAIT_S
+            if not is_due or self._logged == (status.step, status.older):
+                return
             log.warning("migration.waiting", why=status.text)
         self._logged = (status.step, status.older)
         self._logged_at_s = now

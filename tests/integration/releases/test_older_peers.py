@@ -75,8 +75,8 @@ def test_waiting_node_says_why_and_its_former_release_can_return(cluster, old):
 
     text = wait_for_older(third, "n1", "n2")
     assert "n1 runs 0.9.0; n2 runs 0.9.0. Either run `sos cluster raise-level`" in text
-    assert third.admin("/healthz")[0] == 200
-    assert third.admin("/readyz") == (503, b"not ready: the store is being migrated (waiting)\n")
+    assert third.admin("/healthz")[0] == third.admin("/metrics")[0] == 200
+    assert third.admin("/readyz") == (503, "not ready: the store is being migrated (waiting)\n")
     assert "n1 runs 0.9.0; n2 runs 0.9.0" in " ".join(run(third, "status").stdout.split())
     (finding,) = json.loads(run(third, "doctor", "--json").stdout)
     assert (finding["code"], finding["what"]) == ("store-is-being-migrated", text)
@@ -115,7 +115,8 @@ def test_waiting_node_serves_once_0_9_0_has_raised_the_level(cluster, fixture):
 def test_lagging_member_and_joiner_follow_a_cluster_of_0_9_0_at_level_21(cluster, fixture):
     first, second, third = cluster.nodes
     assert cluster.stop_node(third, deadline_s=WAIT_S) == 0
-    until(lambda: run(first, "cluster", "raise-level", "--yes").returncode == 0, "raised", WAIT_S)
+    cluster.wait_ready([first, second], deadline_s=WAIT_S)
+    run_json(first, "cluster", "raise-level", "--yes")
     write_and_read(first, second, "missed")
 
     for node in (third, cluster.new_node("n4", join=[first])):

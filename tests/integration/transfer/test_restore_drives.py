@@ -129,10 +129,12 @@ def test_backup_of_an_older_release_is_migrated_on_the_drives(tmp_path):
             machine.wait_ready(3)
             assert machine.status()["level"] == LEVEL_SERVED_MIN
             node = SimpleNamespace(endpoint=f"http://127.0.0.1:{machine.s3_port}")
+            answers = fixture.manifest["answers"]["basics"]
+            reads = [row for row in answers if "get_object" in row[0] and "Body" in row[1]]
+            assert reads
             with Questioner(node, fixture.manifest["credentials"]) as questioner:
-                for question, answer in fixture.manifest["answers"]["basics"]:
-                    if "get_object" in question and "Body" in answer:
-                        assert questioner.ask(question)["Body"] == answer["Body"]
+                for question, answer in reads:
+                    assert questioner.ask(question)["Body"] == answer["Body"]
 
 
 @pytest.mark.long
