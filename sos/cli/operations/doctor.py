@@ -71,7 +71,7 @@ def doctor(admin: Address, data: str | None, as_json: bool, strict: bool) -> Non
         findings = [
             Finding(severity=Severity.BROKEN, runbook=Runbook.NODE_DOWN, what=str(error), do=do)
         ]
-    if isinstance(status, ClusterStatus) and status.is_member:
+    if isinstance(status, ClusterStatus) and status.is_member and status.migration is None:
         findings += _protection_findings(admin, data, is_expected=strict or bool(status.mirrors))
     if as_json:
         click.echo(json.dumps([finding.as_json() for finding in findings], indent=2))

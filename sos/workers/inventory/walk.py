@@ -47,8 +47,8 @@ class Unreported(Incomplete):
 class InventoryWalk:
     """One walk over the files of ``node``, which keeps ``counts`` current.
 
-    Under full replication, the totals include the blobs for which ``node`` is not listed. The walk
-    only counts those. The repair that follows pulls them, or verifies a file that is already there.
+    Under full replication, the walk skips the blobs for which ``node`` is not listed. The repair
+    that follows pulls them, or verifies a file that is already there.
     """
 
     node: NodeId
@@ -128,9 +128,6 @@ class InventoryWalk:
         """
         page = read_holdings(view, self.node, after, through, _ROWS)
         self.counts.examined += page.row_count
-        if placement_policy(view).replicas is None:
-            self.counts.blobs_total += len(page.lacking_sizes)
-            self.counts.bytes_total += sum(page.lacking_sizes)
         return page.held, page.through
 
     async def _recheck(self, suspects: list[BlobId]) -> None:

@@ -18,7 +18,6 @@ class Holdings(NamedTuple):
     """What the blob rows up to the id ``through`` say about one node."""
 
     held: set[BlobId]
-    lacking_sizes: list[int]  # The sizes of the replicated blobs that do not list the node.
     row_count: int
     through: bytes
 
@@ -32,9 +31,6 @@ class _BlobFields(Struct, array_like=True, gc=False):
     crc64: Raw
     reference_count: int
     holders: tuple[NodeId, ...]
-    scheme: tuple[int, ...] | None = None
-    fragments: Raw = Raw()
-    parent: bytes | None = None
 
 
 _decode_fields: Final = Decoder(_BlobFields).decode
@@ -43,7 +39,6 @@ _decode_fields: Final = Decoder(_BlobFields).decode
 def read_holdings(view: View, node: NodeId, after: bytes, through: bytes, limit: int) -> Holdings:
     """Read at most ``limit`` rows above ``after`` and up to ``through``. Raises: Corruption."""
     held: set[BlobId] = set()
-    lacking_sizes: list[int] = []
     row_count = 0
     last_key = keys.BLOB + through
     row: _BlobFields | BlobRecord
@@ -56,9 +51,7 @@ def read_holdings(view: View, node: NodeId, after: bytes, through: bytes, limit:
             break
         if node in row.holders:
             held.add(BlobId(row_key.removeprefix(keys.BLOB)))
-        elif row.parent is None and row.scheme is None:
-            lacking_sizes.append(row.size_bytes)
         row_count += 1
         if row_count == limit:
-            return Holdings(held, lacking_sizes, row_count, row_key.removeprefix(keys.BLOB))
-    return Holdings(held, lacking_sizes, row_count, through)
+            return Holdings(held, row_count, row_key.removeprefix(keys.BLOB))
+    return Holdings(held, row_count, through)
