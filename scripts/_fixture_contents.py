@@ -141,7 +141,8 @@ def _write_feed(workshop: Workshop, node: TestNode) -> None:
     s3 = s3_client(node)
     s3.create_bucket(Bucket="feed")
     workshop.sos(node, "bucket", "changes", "enable", "feed")
-    workshop.sos(node, "webhook", "add", "hook", f"http://{STORED_HOST}:{node.s3_port}/")
+    verb = "create" if workshop.since("0.9.0") else "add"
+    workshop.sos(node, "webhook", verb, "hook", f"http://{STORED_HOST}:{node.s3_port}/")
     notify(s3, "feed", "hook", Filter={"Key": {"FilterRules": [{"Name": "prefix", "Value": "x"}]}})
     for key in ("first", "second"):
         put(s3, "feed", key, BLOB)

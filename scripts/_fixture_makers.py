@@ -61,7 +61,8 @@ def _pull_mirror(workshop: Workshop, node: TestNode) -> None:
         site.stop_node(source, deadline_s=WAIT_S)
         source.host = STORED_HOST
         workshop.start(site)
-        workshop.sos(node, "mirror", "add", "pulled", "--from", source.endpoint)
+        verb = "create" if workshop.since("0.9.0") else "add"
+        workshop.sos(node, "mirror", verb, "pulled", "--from", source.endpoint)
         workshop.sos(node, "mirror", "wait", "pulled", "--timeout", f"{WAIT_S}s")
     with workshop.recording(node, "mirror") as ask:
         assert ask("root", "s3", "put_object", {"Bucket": "pulled", "Key": "x"}) == "AccessDenied"

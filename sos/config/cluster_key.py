@@ -3,7 +3,6 @@
 An editor or a shell may add a byte order mark or blanks to a key. Nodes use the key without them.
 """
 
-import io
 from typing import Final
 
 from sos.base.text.text_input import BYTE_ORDER_MARK, decode_text, trim
@@ -13,9 +12,8 @@ _KEY_CHARS_MAX: Final = 4096  # The rest of a key file is ignored.
 
 
 def key_from_file(content: bytes) -> str:
-    """The key in a key file, as it is spelled there. Raises: ValueError."""
-    decode_text(content)  # Only a check, because this spelling keeps the byte order mark.
-    return io.TextIOWrapper(io.BytesIO(content), encoding="utf-8").read(_KEY_CHARS_MAX).strip()
+    """The key in a key file. Raises: ValueError."""
+    return decode_text(content)[:_KEY_CHARS_MAX].strip()
 
 
 def plain_key(key: str) -> str:

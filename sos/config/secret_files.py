@@ -33,10 +33,7 @@ def secret_variable(name: str) -> str:
 
 
 def read_cluster_key(path: str) -> str:
-    """The key in a cluster key file. Compare keys through ``sos.config.cluster_key.plain_key``.
-
-    Raises: ValueError that names the cause.
-    """
+    """The key in a cluster key file. Raises: ValueError that names the cause."""
     try:
         key = key_from_file(read_file(path))
     except ValueError as error:

@@ -186,7 +186,7 @@ def test_secrets_that_were_accepted_before_keep_their_value():
     assert "ends with a space" in describe(loaded)
     assert "two words" not in describe(loaded)
     marked = config(cluster_key_file=save("key", KEY, "utf-8-sig"))
-    assert marked.secrets.cluster_key == "\ufeff" + KEY
+    assert marked.secrets.cluster_key == KEY
 
 
 @pytest.mark.parametrize("literal", ["~/sos", "d\r"])
