@@ -63,10 +63,6 @@ class AdminRefused(SosError):
         self.fields: list[str] = (response.field("fields") or []) if response else []
 
 
-class UnknownRoute(AdminRefused):
-    """The node runs an older release, which lacks the route or the IAM action."""
-
-
 class AdminUnavailable(AdminRefused):
     """The node answered 503, so it changed nothing and the request can be repeated."""
 
@@ -286,7 +282,7 @@ def request_json(
     check_release(response, address)
     check_own_key(response, address, root_secret_key)
     if root_secret_key and response.code in (Code.UNKNOWN_OPERATION, Code.UNKNOWN_ACTION):
-        raise UnknownRoute(
+        raise AdminRefused(
             f"the node at {address} runs an older release without this command: "
             "ask an upgraded node"
         )

@@ -42,15 +42,6 @@ def kms_default(protection: BucketProtection) -> BucketEncryption | None:
     return options if options.is_kms else None
 
 
-def with_plain_default(protection: BucketProtection) -> BucketProtection:
-    """Turn an ``aws:kms`` default into SSE-S3, for a cluster that cannot store the label."""
-    if (default := kms_default(protection)) is None:
-        return protection
-    plain = default._replace(is_kms=False, kms_key_id="").pack()
-    settings = dict(protection.settings) | {BucketSetting.ENCRYPTION.value: plain}
-    return replace(protection, settings=tuple(sorted(settings.items())))
-
-
 def without_kms_readers(protection: BucketProtection, kms_key: KmsKey) -> BucketProtection:
     """Void the grants that would open ``aws:kms`` objects only in the store that has ``kms_key``.
 
