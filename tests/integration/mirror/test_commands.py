@@ -19,7 +19,7 @@ from sos.cli.mirror.client import MirrorClient
 from sos.cli.mirror.verification import is_changing
 from sos.config.master_key import MasterKeys
 from sos.mirror.client import SourceClient
-from sos.service.mirror.messages import Round
+from sos.service.mirror.messages import PROTOCOL_LEVEL, Round
 from sos.shared.mirrors import Mismatch
 from tests.support.cluster.mirror_commands import failure, follow, new_key, prefix_key, put, rows
 from tests.support.cluster.mirrors import TARGET_MASTER_KEY, listing, two_sites
@@ -405,8 +405,10 @@ def test_a_long_poll_does_not_undo_the_release_of_its_snapshots(sites, bucket):
         secret = WrappedKey("", secret_key.encode())
         source = MirrorSource(url=sites.link.url, access_key=access_key, secret=secret)
         async with SourceClient(source, MasterKeys(), SystemClock()) as client:
-            first = await client.call(Round, "POST", bucket, {"mirror": "m"})
-            idle = {"mirror": "m", "lineage": first.lineage, "base": first.snapshot, "wait-s": 20}
+            opening = {"mirror": "m", "x-level": PROTOCOL_LEVEL}
+            first = await client.call(Round, "POST", bucket, opening)
+            known = {"lineage": first.lineage, "base": first.snapshot, "x-revision": first.revision}
+            idle = opening | known | {"wait-s": 20}
             poll = asyncio.create_task(client.call(Round, "POST", bucket, idle))
             await asyncio.sleep(1)
             await client.release(bucket, "m")
