@@ -13,18 +13,15 @@ from typing import Any
 import click
 import msgspec
 from _environment import fail
-from _reference_levels import actions_by_level
 from _reference_moves import MOVES, move_notes, move_rows
 from _reference_source import declared_exit_codes, declared_metrics
 from _reference_variables import OTHER_VARIABLES
 
-from sos import __version__
 from sos.admin.operations.codes import COMMON_CODES
 from sos.admin.operations.declaration import AuthPolicy, DirectoryAccess
 from sos.admin.routes import ROUTES
 from sos.admin.routing import Route
-from sos.base.features import LIMITS_BELOW
-from sos.base.reporting.level_notice import RELEASE_LEVELS
+from sos.base.features import LIMITS_BELOW_LEVEL
 from sos.cli.commands import _TASKS, sos
 from sos.cli.minio import other_flags
 from sos.cli.node_options import NodeCommand
@@ -284,22 +281,8 @@ def _exit_codes() -> str:
     return _table(("Code", "Meaning"), ((str(code), text) for code, text in declared_exit_codes()))
 
 
-def _feature_levels() -> str:
-    actions = defaultdict(list)
-    for level, action in actions_by_level():
-        actions[str(level)].append(f"{action}.")
-    rows = ((level, " ".join(texts)) for level, texts in actions.items())
-    return _table(("Level", "Raised by"), rows)
-
-
 def _level_limits() -> str:
-    """List the limits by the release whose feature level lifts them, the newest release first."""
-    limits: defaultdict[str, list[str]] = defaultdict(list)
-    for level, text in LIMITS_BELOW.items():
-        supporting = (release for release, highest in RELEASE_LEVELS.items() if highest >= level)
-        limits[next(supporting, __version__)].append(text)
-    rows = ((release, " ".join(texts)) for release, texts in limits.items())
-    return _table(("Lifted by the level of", "Limit"), rows)
+    return "\n".join(f"- {limit}" for limit in LIMITS_BELOW_LEVEL)
 
 
 def _moves() -> str:
@@ -318,5 +301,4 @@ SECTIONS = {
     "operating/recovery.md": _exit_codes,
     "operating/upgrades.md": _level_limits,
     "reference/moves.md": _moves,
-    "internals/formats.md": _feature_levels,
 }

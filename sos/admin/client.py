@@ -18,7 +18,6 @@ from sos.admin.operations.declaration import Operation
 from sos.admin.signing import CHALLENGE_PATH, RANDOM_BYTES, RequestSignature
 from sos.base.errors import CredentialMissing, SosError, StartRefused
 from sos.base.limits import SPIN_UP_S_MAX
-from sos.base.reporting.level_notice import RAISED_LEVEL_FIELD, announce_rise
 from sos.net.address import Address, is_loopback
 from sos.net.http_connection import HandshakeFailed
 
@@ -248,10 +247,7 @@ def send_signed(
         raise AdminRefused(
             f"the server at {address} is not a node of this cluster: {_ADDRESS_ADVICE}"
         )
-    response = decode_response(status, plaintext)
-    if isinstance(response.body, dict):
-        announce_rise(response.body.pop(RAISED_LEVEL_FIELD, None))
-    return response
+    return decode_response(status, plaintext)
 
 
 def describe_refusal(address: Address, status: int, cause: str) -> str:

@@ -27,14 +27,11 @@ from sos.admin.messages import (
     json_response,
 )
 from sos.admin.operations.codes import Code
-from sos.admin.operations.declaration import Audit, Barrier
-from sos.admin.operations.members import RAISE_LEVEL
+from sos.admin.operations.declaration import Audit
 from sos.admin.routes import ROUTES
 from sos.admin.routing import AdminBackend, Call, NotInCluster, PublicCall, PublicRoute, Route
 from sos.admin.signing import ACCESS_KEY_HEADER, SIGNATURE_HEADER, Challenges
-from sos.admin.stores.level import raisable_from, rise_since
 from sos.base.errors import FatalStop, OutcomeUnknown, Refusal, Unavailable, shortage_of
-from sos.base.reporting.level_notice import RAISED_LEVEL_FIELD
 from sos.base.timing.clock import Clock, IdSource
 
 if TYPE_CHECKING:
@@ -119,7 +116,7 @@ class AdminServer:
             self._audit.refusal(route.operation.audit, request, error, route.operation.resource)
             return error_response(error.status, str(error))
         call = Call(stores=stores, caller=caller, client=request.client)
-        response = await self._map_errors(request, _call_with_remarks(route, call, request.body))
+        response = await self._map_errors(request, _call_with_notices(route, call, request.body))
         names = await existing_names(stores, request.body) if response.status == 403 else []
         self._audit.action(
             route.operation.audit, request, caller, response, route.operation.resource, names
@@ -156,25 +153,14 @@ def _sealed(response: Response, caller: Caller) -> Response:
     return Response(status=200, body=caller.proof.seal(response.body), content_type=_SEALED_TYPE)
 
 
-async def _call_with_remarks[Body, Reply](
+async def _call_with_notices[Body, Reply](
     route: Route[Body, Reply], call: Call, payload: bytes
 ) -> Response:
-    """Add the handler's notices to its reply, and any rise of the feature level.
-
-    A command raises the level even if apply then rejects it, so error replies have that field too.
-    """
-    operation = route.operation
-    member = call.stores.member
-    # A route that works without a majority must not wait for a barrier.
-    is_watched = operation.method not in READ_METHODS and operation.auth.barrier is Barrier.REQUIRED
-    level = raisable_from(member) if is_watched and operation is not RAISE_LEVEL else None
+    """Add the handler's notices to its reply."""
     response = await _call_handler(route, call, payload)
-    remarks: dict[str, object] = {NOTICES_FIELD: call.notices} if call.notices else {}
-    if level is not None and (rise := await rise_since(member, level)):
-        remarks[RAISED_LEVEL_FIELD] = rise
-    if not remarks:
+    if not call.notices:
         return response
-    return json_response(json.loads(response.body) | remarks, response.status)
+    return json_response(json.loads(response.body) | {NOTICES_FIELD: call.notices}, response.status)
 
 
 async def _call_handler[Body, Reply](

@@ -11,7 +11,7 @@ docs/internals/formats.md, "Versions".
 
 from typing import Final
 
-from sos.base.errors import FeatureNotEnabled, NewerFormat
+from sos.base.errors import NewerFormat
 
 LEVEL_BASE: Final = 1  # Also the level of a release that reports none.
 # Multipart uploads, versions, tags, bucket settings and restricted keys.
@@ -54,40 +54,23 @@ LEVEL: Final = LEVEL_SAFE_DEFAULTS  # The highest level that this build can appl
 LEVEL_SERVED_MIN: Final = LEVEL_TRUSTED_TIME  # A lower level is migrated before a node serves.
 LEVEL_UNKNOWN: Final = 1 << 16  # The level of anything that this build does not recognize.
 
-# What an upgraded cluster lacks while it is below a level, beyond the actions that raise the level.
+# What an upgraded cluster lacks until it has ``LEVEL``, beyond the features that are refused.
 # `sos doctor` and the page on upgrades show these texts.
-LIMITS_BELOW: Final = {
-    LEVEL_SAFE_DEFAULTS: "An undo that is under way when a default encryption or a block of SSE-C "
-    "is set can still complete. An object's ACL that an import or a restore corrects counts as a "
-    "client's change, so later runs neither replace nor delete that version. A rollback reports an "
-    "object that was made private as more open. The deletion of a bucket, or a change of its event "
-    "rules, waits for the webhooks that work, and gets 503 after 15 s. Events for a failing "
-    "webhook, or from that last moment, can be dropped, and only the log reports that. A form "
-    "upload is reported as `ObjectCreated:Put`. A store that returns to an earlier state reuses "
-    "version ids and event ids, unless it is a single node and you run `sos rejoin --moved`. A "
-    "corrected clock that was up to 90 days fast can displace scheduled snapshots. A jump of the "
-    "clock that is doubted meanwhile can never be confirmed as downtime.",
-    LEVEL_TRUSTED_TIME: "A wrong clock can expire objects, end locks early, stop scheduled "
-    "snapshots and misdate history for `--at`. A rollback is refused if the snapshot's data is "
-    "partly lost. `sos bucket show` cannot name an unmapped group whose people are still signed "
-    "in. A mirror does not record its last contact with its source. After a promotion, a bucket "
-    "restore or an import, a bucket keeps leading slashes if an identity has a Deny with such a "
-    "slash, which lifts that Deny. A grant to write under a prefix does not include its history.",
-    LEVEL_TEAMS: "A mirror's source records neither deleted users and keys, nor the Denies that a "
-    "failover carried. A website does not record its releases. A key does not record its creator.",
-    LEVEL_LARGE_STORES: "A backup also holds the space of objects that are written while it runs.",
-    LEVEL_CHECKPOINTS: "Reads on rotating disks wait for writes.",
-    LEVEL_ENCODED_BODIES: "Erasure coding writes each upload twice, and `erasure-after 10m` is not "
-    "recorded.",
-}
-
-
-class StorageClassNotEnabled(FeatureNotEnabled):
-    """A write names a storage class other than STANDARD, and a member is below level 7."""
-
-    def __init__(self, message: str, storage_class: str) -> None:
-        super().__init__(message)
-        self.storage_class = storage_class
+LIMITS_BELOW_LEVEL: Final = (
+    "An undo that is under way when a default encryption or a block of SSE-C is set can still "
+    "complete.",
+    "An object's ACL that an import or a restore corrects counts as a client's change, so later "
+    "runs neither replace nor delete that version.",
+    "A rollback reports an object that was made private as more open.",
+    "The deletion of a bucket, or a change of its event rules, waits for the webhooks that work, "
+    "and gets 503 after 15 s. Events for a failing webhook, or from that last moment, can be "
+    "dropped, and only the log reports that.",
+    "A form upload is reported as `ObjectCreated:Put`.",
+    "A store that returns to an earlier state reuses version ids and event ids, unless it is a "
+    "single node and you run `sos rejoin --moved`.",
+    "A corrected clock that was up to 90 days fast can displace scheduled snapshots.",
+    "A jump of the clock that is doubted meanwhile can never be confirmed as downtime.",
+)
 
 
 def check_level(what: str, level: int) -> None:

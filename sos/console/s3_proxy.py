@@ -42,7 +42,7 @@ _REQUEST_HEADERS: Final = re.compile(
 )
 _RESPONSE_HEADERS: Final = re.compile(
     r"content-(length|range|type)|accept-ranges|etag|last-modified|retry-after|x-amz-.+"
-    r"|x-sos-(change|raised-level)"
+    r"|x-sos-change"
 )
 # These would instruct the browser, so the page receives them under another name.
 _STORED_HEADERS: Final = re.compile(

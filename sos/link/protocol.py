@@ -14,7 +14,6 @@ from typing import Annotated, Any, Final
 from msgspec import Meta, Struct, field
 
 from sos.base import wire
-from sos.base.features import LEVEL
 from sos.base.free_space import EncodingRoom, UploadRoom
 from sos.base.limits import COMMAND_BYTES_MAX, LINK_FRAME_BYTES_MAX
 from sos.base.reporting.refused_uploads import RefusedUploads
@@ -111,8 +110,6 @@ class NodeState(Struct, frozen=True, kw_only=True):
     # The members' `--s3-domain` values other than this node's. None means that too few members have
     # reported, and the previous value remains valid.
     other_domains: tuple[str, ...] | None = None
-    # The lowest feature level among the members that have reported theirs.
-    reported_level: int = LEVEL
     tls: TlsState = field(default_factory=lambda: TlsState(keys=()))
     # The policy can trail the catalog's by half a second. Apply checks the quorum again.
     policy: PlacementPolicy = field(default_factory=lambda: FULL_REPLICATION)

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
-from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER
 from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.telemetry import REQUEST_ID, log
 from sos.base.timing.clock import Clock, IdSource
@@ -184,7 +183,7 @@ class S3App:
                 raise
             except Exception as error:  # noqa: BLE001 - even a bug gets an error document
                 response = self._failure_response(error, wire, connection, record)
-            if record.cors or self._shows_index or (record.session and record.session.raised_level):
+            if record.cors or self._shows_index:
                 response = self._with_extra_headers(response, wire, record)
             status = response.status
             if record.audit is not None and not record.error_code:
@@ -291,14 +290,12 @@ class S3App:
     def _with_extra_headers(
         self, response: Response, wire: WireHead, record: RequestRecord
     ) -> Response:
-        """Add the CORS headers, the served index and a raised feature level, also to an error."""
+        """Add the CORS headers and the served index, also to an error."""
         headers = [*response.headers]
         if wire.method != "OPTIONS":
             headers += record.cors
         if self._shows_index and record.session and (index := record.session.served_index):
             headers.append(("x-sos-index", str(index)))
-        if record.session and (rise := record.session.raised_level):
-            headers.append((RAISED_LEVEL_HEADER, rise))
         return response._replace(headers=headers)
 
     async def _serve(self, wire: WireHead, body: RequestBody, record: RequestRecord) -> Response:

@@ -24,7 +24,6 @@ from sos.base.errors import (
     StorageFull,
     Unavailable,
 )
-from sos.base.features import StorageClassNotEnabled
 from sos.base.limits import MULTIPART_BYTES_MAX
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.leading_slash import DENY_OBSTACLE, KEY_OBSTACLE
@@ -44,7 +43,6 @@ from sos.s3.errors import (
     InvalidArgument,
     InvalidBucketState,
     InvalidRequest,
-    InvalidStorageClass,
     MethodNotAllowed,
     NoSuchBucket,
     NoSuchKey,
@@ -78,12 +76,6 @@ def unavailable_error(error: Unavailable, *, is_retry: bool = False) -> S3Error:
     ``is_retry`` says that the client has sent the request before, possibly with an unknown outcome.
     """
     effect = _RETRY_NOT_APPLIED if is_retry else _NOT_APPLIED
-    # Releases without storage classes give the same error.
-    if isinstance(error, StorageClassNotEnabled):
-        return InvalidStorageClass(
-            error.storage_class,
-            message=f"Not every node of the cluster stores this storage class: {error}.",
-        )
     if isinstance(error, NoMasterKey):
         return FeatureNotImplemented(
             SSE_HEADER,

@@ -116,7 +116,6 @@ class Services(Struct, frozen=True, kw_only=True):
             ),
             uploads=uploads,
             transactions=TransactionService(
-                catalog.link,
                 bodies=bodies,
                 reader=reader,
                 keys=keys,

@@ -7,9 +7,6 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support.browser import PHONE, overflows_sideways, visit
-from tests.support.cluster.nodes import Cluster
-from tests.support.cluster.operator import s3_client
-from tests.support.cluster.releases import RELEASE_0_8_0
 from tests.support.console.objects_page import (
     browse,
     click,
@@ -22,7 +19,6 @@ from tests.support.console.objects_page import (
     read,
 )
 from tests.support.console_client import ConsoleClient
-from tests.support.release.upgrades import start_release, start_upgraded, stop
 
 ODD = "d/<b> +&%ü\x07"
 either_holder = pytest.mark.parametrize("holder", ["history", "versions"])
@@ -367,26 +363,6 @@ def test_undo_says_which_objects_have_lost_their_acl(open_console, admin, s3, bu
     report = page.get_by_role("dialog", name="Undo could not restore the ACL of 1 object")
     shows(report, "Restored 2 of 2 objects.")
     expect(report.get_by_role("row", name="d/public")).to_contain_text("you may not set")
-
-
-@pytest.mark.timeout(300)
-def test_only_undo_raises_the_level_of_an_upgraded_store_and_says_so(open_console, tmp_path):
-    with Cluster(tmp_path, count=1) as cluster:
-        node = start_release(cluster, RELEASE_0_8_0, "0.8.0", tmp_path)
-        s3 = s3_client(node)
-        keep_versions(s3, "site")
-        put(s3, "site", "a", "b", "to/b")
-        stop(cluster, node)
-        start_upgraded(cluster, node)
-        page = open_console(admin_port=node.admin_port)
-        browse(page, "site")
-        transfer(page, "Move", "b", "site", "to/")
-        shows(page, "Moved 1 object.")
-        delete(page, "a")
-        assert node.status()["level"] == 20
-        undo_button(page).last.click()
-        shows(page, "rose from 20 to 21. The cluster can no longer return to SOS 0.8.0")
-        assert contents(s3, "site") == {"a": "a", "to/b": "b"}
 
 
 def test_uploads_are_listed_while_others_still_run(page, bucket):

@@ -2,7 +2,7 @@
 
 import os
 import sys
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from pathlib import Path
 
 import click
@@ -13,7 +13,6 @@ from sos.base.reporting.log_text import printable
 from sos.base.text.units import format_bytes, format_count
 from sos.cli.confirmation import confirm
 from sos.cli.credentials import root_secret
-from sos.cli.level_watch import watching_level
 from sos.cli.target.directories import cluster_of, is_listening
 from sos.cli.target.resolver import Target, cluster_at
 from sos.config.addresses_file import read_addresses
@@ -41,8 +40,7 @@ def clean_up(request: Request, *, dry_run: bool) -> None:
             place=" ".join(request.sources),
         )
     arm_failpoints()
-    with watching_level(store.running.admin) if store.running else nullcontext():
-        totals = cleanup.run()
+    totals = cleanup.run()
     for path, reason in totals.absent_drives.items():
         click.echo(
             printable(f"{'would not clean' if dry_run else 'not cleaned'} {path}: it {reason}")

@@ -36,7 +36,6 @@ from sos.base.names.roles import Role
 from sos.base.text.durations import approximate_duration
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.level_watch import watching_level
 from sos.cli.live_display import LiveLine
 from sos.cli.operations.status import fetch, s3_address
 from sos.cli.options import TRIMMED, CommandFailed, fail
@@ -305,7 +304,7 @@ def _change(
     """Request a change until it is done, and print the result. Raises: CommandFailed."""
     secret = root_secret(data)
     try:
-        with watching_level(admin), LiveLine() as line:
+        with LiveLine() as line:
             state, reason = poll_change(admin, secret, data, change, wait_s, line)
     except KeyboardInterrupt:
         raise CommandFailed(_INTERRUPTED, 130) from None

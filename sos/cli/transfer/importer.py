@@ -15,7 +15,6 @@ from sos.cli.buckets.arguments import BUCKET, Bucket
 from sos.cli.buckets.snapshot_api import command_line
 from sos.cli.confirmation import confirm, yes_option
 from sos.cli.credentials import data_option, root_secret
-from sos.cli.level_watch import watching_level
 from sos.cli.minio.kms_keys import kms_key
 from sos.cli.minio_variables import Variables, root_login
 from sos.cli.options import DIRECTORY, FILE, TRIMMED, CommandFailed
@@ -218,7 +217,7 @@ def import_buckets(
     show = print_json if as_json else print_text
     with closing(Report()) as report:
         try:
-            with watching_level(admin), TransferProgress() as meter:
+            with TransferProgress() as meter:
                 run_tool(
                     run_import(store, admin, secret, accounts, options, report, meter),
                     interrupted=_COMPARISON_INTERRUPTED if verify else _IMPORT_INTERRUPTED,

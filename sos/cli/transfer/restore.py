@@ -13,7 +13,6 @@ from sos.base.errors import ConfigProblems
 from sos.base.text.units import format_count
 from sos.cli.buckets.arguments import KEY_TEXT, Bucket
 from sos.cli.credentials import from_environment, root_secret
-from sos.cli.level_watch import watching_level
 from sos.cli.minio.kms_keys import master_keys
 from sos.cli.minio_variables import Variables, root_login
 from sos.cli.operations.scrub import scrub_reachable
@@ -286,7 +285,6 @@ def restore(
         work = partial(restore_bucket, request=request)
         target = partial(cluster_id_at, admin, request.root_secret)
         choose = partial(choose_backup, backup_id=backup_id, find_target=target)
-        click.get_current_context().with_resource(watching_level(admin))
     passphrase = read_passphrase(passphrase_file)
     report = _run_restore(
         work,

@@ -14,7 +14,6 @@ import click
 from click.core import ParameterSource
 from rich.console import Console
 
-from sos.base.reporting.level_notice import announce_rise
 from sos.cli.buckets.arguments import Bucket
 from sos.cli.options import TRIMMED, UserPath
 from sos.cli.quantities import Count, Timespan
@@ -23,7 +22,7 @@ from sos.cli.trials.prove_output import PipeSafeOutput, print_report, show_progr
 from sos.host.platform import require_linux
 from sos.host.process.signals import STOP_SIGNALS, on_stop_signal
 from sos.net.trust import verifying_context
-from sos.tools.checkers.prove.client import Credentials, raised_levels
+from sos.tools.checkers.prove.client import Credentials
 from sos.tools.checkers.prove.html_report import render
 from sos.tools.checkers.prove.json_report import to_document
 from sos.tools.checkers.prove.local import LocalCluster, NodeNotReady
@@ -202,7 +201,6 @@ def _run_and_exit(
     output = cast(TextIO, PipeSafeOutput(sys.stdout))
     console = Console(file=output, width=None if output.isatty() else _PIPE_WIDTH)
     run = Run(plan)
-    click.get_current_context().call_on_close(announce_raised_levels)
     try:
         report, is_interrupted = asyncio.run(_run(run, console, cluster, faults))
         print_report(console, report)
@@ -223,12 +221,6 @@ def _run_and_exit(
         raise SystemExit(_EXIT_INTERRUPTED if is_interrupted and code != 1 else code)
     _write(run.without_verdict(why), json_file, html_file)
     _end(why, code)
-
-
-def announce_raised_levels() -> None:
-    """Warn if a request raised the cluster's feature level, which rules out a downgrade."""
-    for rise in sorted(raised_levels):
-        announce_rise(rise)
 
 
 def _end(why: str, code: int) -> NoReturn:

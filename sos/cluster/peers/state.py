@@ -324,10 +324,6 @@ class PeerState:
         """Return the peer's zone and space, if fresh. Peers send these only to the leader."""
         return self._storage.fresh(peer)
 
-    def supports(self, peer: NodeId, level: int) -> bool:
-        """Return whether the peer has reported that its release supports the feature level."""
-        return self._levels.get(peer, 0) >= level
-
     def take_tls(self, peer: NodeId, report: TlsReport) -> None:
         self._tls.take(peer, report)
 

@@ -11,13 +11,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.errors import Conflict
-from sos.base.features import LEVEL_IDENTITIES
 from sos.base.limits import MIB
 from sos.base.reporting.trace import LEASE_S, TRACES_MAX, Batch, Poll
 from sos.base.timing.leases import Leases
 from sos.catalog.schema.model import NodeId
 from sos.cluster.peers import messages
-from sos.cluster.peers.state import PeerState
 from sos.link import protocol
 from sos.link.server import LinkServer
 from sos.raft.node import RaftNode
@@ -36,10 +34,9 @@ class _Mailbox(Struct):
 class TraceRelay:
     """One core's part in all traces. Only a trace's origin, the polled core, keeps any state."""
 
-    def __init__(self, *, node: NodeId, raft: RaftNode, peers: PeerState, link: LinkServer) -> None:
+    def __init__(self, *, node: NodeId, raft: RaftNode, link: LinkServer) -> None:
         self._node = node
         self._raft = raft
-        self._peers = peers
         self._link = link
         self._mailboxes: Leases[_Mailbox] = Leases(count_max=TRACES_MAX, lease_s=LEASE_S)
 
@@ -89,8 +86,5 @@ class TraceRelay:
         if member == self._node:
             self.poll_gateways(member, poll)
             return None
-        report = self._peers.report(member)
-        if report is not None and report.level < LEVEL_IDENTITIES:  # The same release added traces.
-            return f"it runs release {report.version}, which cannot be traced"
         is_sent = self._raft.send_app(member, messages.TracePoll(poll).encode())
         return None if is_sent else "it is not reachable"

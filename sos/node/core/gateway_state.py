@@ -66,7 +66,6 @@ class GatewayState:
             trusted_offset_ms=member.consensus.trusted_clock.offset_ms,
             retention_start_ms_max=member.consensus.trusted_clock.retention_start_ms_max,
             other_domains=self._other_domains(),
-            reported_level=member.peers.lowest_reported_level(members.nodes),
             tls=member.consensus.node_tls.local.credentials.state,
             policy=policy,
             is_provisioned=self._is_provisioned,

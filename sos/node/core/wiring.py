@@ -191,9 +191,7 @@ def _build_member(given: CoreResources, events: _Events) -> LocalMember:
             inventory=replication.inventory,
             stop=given.stop,
         ),
-        traces=TraceRelay(
-            node=consensus.node, raft=consensus.raft, peers=consensus.peers, link=given.link
-        ),
+        traces=TraceRelay(node=consensus.node, raft=consensus.raft, link=given.link),
         slowdown=given.slowdown,
     )
 

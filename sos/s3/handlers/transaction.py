@@ -78,7 +78,6 @@ class TransactionHandlers:
     @handles(Transaction)
     async def transact(self, exchange: Exchange, operation: Transaction) -> Response:
         """``POST /BUCKET?sos-transaction``. See docs/guides/transactions.md."""
-        self._transactions.check_level(exchange.session)
         await self._checker.check_access(exchange, operation)
         document = await read_document(exchange, operation.body)
         with self._admission.document(len(document), values=document.count(b",")):
@@ -100,7 +99,6 @@ class TransactionHandlers:
     @handles(RenameObject)
     async def rename_object(self, exchange: Exchange, operation: RenameObject) -> Response:
         """RenameObject (S3 API). The response also has the ETag and the new version."""
-        self._transactions.check_level(exchange.session)
         await self._checker.check_access(exchange, operation)
         move = CopyKey(
             key=operation.key,

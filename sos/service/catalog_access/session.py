@@ -9,7 +9,7 @@ The services hold no catalog client, so they cannot read or propose without a se
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 from weakref import WeakValueDictionary
@@ -19,17 +19,13 @@ from msgspec.structs import replace
 from sos.base.errors import (
     ClockFarAhead,
     ExcessiveClockSkew,
-    FeatureNotEnabled,
     NotAllowed,
     QueueFull,
 )
 from sos.base.failpoints import hit
-from sos.base.features import LEVEL, LEVEL_IDEMPOTENT_WRITES, StorageClassNotEnabled
 from sos.base.limits import COMMIT_S_MAX
-from sos.base.reporting.level_notice import encode_rise
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.objects.versions import has_lock, lifecycle
-from sos.catalog.schema.codec import command_level, encode_command
 from sos.catalog.schema.commands import (
     Command,
     CompleteUpload,
@@ -39,10 +35,9 @@ from sos.catalog.schema.commands import (
     ImportVersion,
     PutBucketSetting,
     PutObject,
-    RaiseLevel,
     RetriedWrite,
 )
-from sos.catalog.schema.model import STANDARD_CLASS, BucketRecord, ObjectRecord, Stored
+from sos.catalog.schema.model import BucketRecord, ObjectRecord, Stored
 from sos.catalog.schema.results import Rejection, Result, Transacted
 from sos.catalog.schema.transaction import Transact
 from sos.catalog.store.reading.views import View
@@ -113,7 +108,6 @@ class SessionFactory:
         self.keys = keys
         # Buckets that have rejected a stale token. Writes to them are authorized before proposing.
         self.fenced_buckets: set[str] = set()
-        self.has_highest_level = False  # Once it is set, no command can raise the feature level.
         self._setting_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def for_request(self, authorization: Authorization) -> CatalogSession:
@@ -154,8 +148,7 @@ class CatalogSession:
     """The catalog as one request may use it. Get one from a ``SessionFactory``.
 
     ``served_index`` is the log index at which the last read or write was answered, or 0 if that is
-    unknown. The consistency tests use it to order operations. ``raised_level`` is the
-    ``encode_rise`` of a command of this request that raised the feature level, or "".
+    unknown. The consistency tests use it to order operations.
     """
 
     __slots__ = (
@@ -163,7 +156,6 @@ class CatalogSession:
         "_catalog",
         "_factory",
         "lookups",
-        "raised_level",
         "served_index",
     )
 
@@ -173,7 +165,6 @@ class CatalogSession:
         self._authorization = authorization
         self.lookups = factory.catalog.lookups
         self.served_index = 0
-        self.raised_level = ""
 
     @property
     def slowdown(self) -> Slowdown:
@@ -256,10 +247,6 @@ class CatalogSession:
                 result = await self._send(command, attempt)
             else:
                 result = await self._propose_fenced(authorization, command, attempt)
-        except FeatureNotEnabled as error:
-            if (name := _storage_class(command)) != STANDARD_CLASS:
-                raise StorageClassNotEnabled(str(error), name) from error
-            raise
         except NotAllowed as denial:
             result = await self.saved_result(attempt, denial)
         if result is Rejection.MASTER_KEY_NOT_IN_USE and (again := await self._rewrapped(command)):
@@ -272,16 +259,6 @@ class CatalogSession:
             result = await self.read_unauthorized(explain)
         self.served_index = write.commit_index if write else 0
         return result
-
-    def supports(self, level: int) -> bool:
-        """Return whether the leader would accept a command of the feature level ``level``."""
-        return self._catalog.link.state.reported_level >= level or self.peek(View.level) >= level
-
-    async def raise_level(self, level: int) -> None:
-        """Raise the feature level, unless a member runs an older release."""
-        if self._catalog.link.state.reported_level >= level:
-            with suppress(FeatureNotEnabled):
-                await self._commit(RaiseLevel(level=level))
 
     async def _propose_unless(
         self, command: _ObjectWrite, condition: UnlessETag, attempt: Attempt | None
@@ -379,39 +356,12 @@ class CatalogSession:
         return result
 
     def _send(self, command: Command, attempt: Attempt | None) -> Awaitable[Result]:
-        if attempt is None:
-            return self._commit(command)
-        assert isinstance(command, RetriedWrite)
-        return self._send_deduplicated(command, attempt)
-
-    async def _send_deduplicated(self, write: RetriedWrite, attempt: Attempt) -> Result:
-        """Propose with deduplication, or without it while a member runs an older release.
-
-        Catching FeatureNotEnabled is not enough. After a leader change it arrives as an unknown
-        outcome, and the client would get a 500 during a rolling upgrade.
-        """
-        if self.supports(LEVEL_IDEMPOTENT_WRITES):
-            once = Idempotent(fingerprint=attempt.fingerprint, now_ms=attempt.now_ms, write=write)
-            with suppress(FeatureNotEnabled):
-                return await self._commit(once)
-        return await self._commit(write)
-
-    def _commit(self, command: Command) -> Awaitable[Result]:
-        if self._factory.has_highest_level:
-            return self._catalog.link.propose(command)
-        return self._commit_noting_level(command)
-
-    async def _commit_noting_level(self, command: Command) -> Result:
-        """Propose ``command``, and record any rise of the feature level in ``raised_level``.
-
-        Apply raises the catalog to the level of a command even if it rejects the command.
-        """
-        before = self.peek(View.level)
-        self._factory.has_highest_level = before >= LEVEL
-        result = await self._catalog.link.propose(command)
-        rise = encode_rise(before, command_level(encode_command(command)))
-        self.raised_level = rise or self.raised_level
-        return result
+        if attempt is not None:
+            assert isinstance(command, RetriedWrite)
+            command = Idempotent(
+                fingerprint=attempt.fingerprint, now_ms=attempt.now_ms, write=command
+            )
+        return self._catalog.link.propose(command)
 
     async def _holds(
         self, authorization: Authorization, test: Callable[[View, BucketRecord], bool]
@@ -445,13 +395,6 @@ def conflict_attempts(slowdown: Slowdown) -> Iterator[None]:
     yield
     while loop.time() < began_s + slowdown.disk_stretched(COMMIT_S_MAX):
         yield
-
-
-def _storage_class(command: Command) -> str:
-    """Return the storage class that ``command`` asks for, or STANDARD if it names none."""
-    if isinstance(command, PutObject | CreateUpload):
-        return command.headers.storage_class
-    return command.storage_class if isinstance(command, CopyObject) else STANDARD_CLASS
 
 
 def _only_authorize(_: View) -> None:

@@ -1,7 +1,7 @@
 """``If-None-Match: ETAG`` on a write, built from the conditions that apply evaluates. Pure.
 
 The gateway reads the key's ETag, and proposes the write on the condition that the key still has
-that ETag. The write is therefore atomic, and its log entry needs no feature level.
+that ETag. The write is therefore atomic.
 """
 
 from typing import Final

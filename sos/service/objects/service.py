@@ -4,10 +4,7 @@ A write first makes its bytes durable on a write quorum, and then proposes one c
 of applying that command is the answer.
 """
 
-from collections.abc import Callable
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.failpoints import hit
@@ -31,7 +28,6 @@ from sos.catalog.store.reading.views import View
 from sos.service.catalog_access import invocations
 from sos.service.catalog_access.lookups import Lookups
 from sos.service.catalog_access.session import CatalogSession
-from sos.service.catalog_access.tag_history import TagHistory
 from sos.service.catalog_access.unless_etag import UnlessETag
 from sos.service.encryption.keys import DataKeys
 from sos.service.encryption.streams import BodyEncryption
@@ -51,13 +47,8 @@ class ObjectService:
         self._keys = keys
         self._encryption = encryption
         self._clock = clock
-        self._tag_history = TagHistory(clock)
         # The access key and bucket of recent writes that succeeded.
         self._recent_writers: set[tuple[AccessKeyId, str]] = set()
-        # Buckets whose deletes are known to need a timestamp.
-        self._timed_buckets: set[str] = set()
-        # Buckets whose tag changes are known to need one.
-        self._recording_buckets: set[str] = set()
 
     async def check_write(
         self,
@@ -163,21 +154,15 @@ class ObjectService:
         """Replace the tags of the target's version. Returns ``Stored`` or a rejection."""
         if tags:
             self._bodies.check_space()
-        await self._tag_history.prepare(session, target.bucket)
         command = PutObjectTags(
             access_key=target.access_key,
             bucket=target.bucket,
             key=target.key,
             tags=tags,
             version=target.version,
+            modified_ms=self._clock.wall_ms(),
         )
-        # Only an event needs the time, and older releases cannot decode a command that has one.
-        if target.bucket not in self._recording_buckets:
-            result = await session.propose(command)
-            if result is not Rejection.DELETE_NEEDS_TIME:
-                return result
-            _remember(self._recording_buckets, target.bucket)
-        return await session.propose(replace(command, modified_ms=self._clock.wall_ms()))
+        return await session.propose(command)
 
     async def put_lock(self, session: CatalogSession, request: LockRequest) -> Result:
         """Set the retention or legal hold of a version. Returns ``Stored`` or a rejection."""
@@ -225,22 +210,20 @@ class ObjectService:
 
         ``bypasses`` overrides a retention in GOVERNANCE mode.
         """
-
-        def command(modified_ms: int) -> DeleteObject:
-            return DeleteObject(
-                access_key=target.access_key,
-                bucket=target.bucket,
-                key=target.key,
-                condition=condition,
-                modified_ms=modified_ms,
-                version=target.version,
-                bypasses=bypasses,
-            )
-
-        attempt = invocations.of_delete(
-            invocation, target, condition, (), bypasses=bypasses, now_ms=self._clock.wall_ms()
+        now_ms = self._clock.wall_ms()
+        command = DeleteObject(
+            access_key=target.access_key,
+            bucket=target.bucket,
+            key=target.key,
+            condition=condition,
+            modified_ms=now_ms,
+            version=target.version,
+            bypasses=bypasses,
         )
-        result = await self._propose_delete(session, target.bucket, command, attempt)
+        attempt = invocations.of_delete(
+            invocation, target, condition, (), bypasses=bypasses, now_ms=now_ms
+        )
+        result = await session.propose(command, attempt)
         hit("delete.after_commit")
         return result
 
@@ -256,46 +239,20 @@ class ObjectService:
         invocation: Invocation | None = None,
     ) -> Result:
         """Delete all ``entries`` in one command. ``bypasses`` is as in ``delete``."""
-
-        def command(modified_ms: int) -> DeleteObjects:
-            return DeleteObjects(
-                access_key=access_key,
-                bucket=bucket,
-                entries=entries,
-                if_deleted=if_deleted,
-                modified_ms=modified_ms,
-                bypasses=bypasses,
-            )
-
+        now_ms = self._clock.wall_ms()
+        command = DeleteObjects(
+            access_key=access_key,
+            bucket=bucket,
+            entries=entries,
+            if_deleted=if_deleted,
+            modified_ms=now_ms,
+            bypasses=bypasses,
+        )
         target = ObjectRef(access_key, bucket, "")
         attempt = invocations.of_delete(
-            invocation, target, ALWAYS, entries, bypasses=bypasses, now_ms=self._clock.wall_ms()
+            invocation, target, ALWAYS, entries, bypasses=bypasses, now_ms=now_ms
         )
-        return await self._propose_delete(session, bucket, command, attempt)
-
-    async def _propose_delete(
-        self,
-        session: CatalogSession,
-        bucket: str,
-        command: Callable[[int], DeleteObject | DeleteObjects],
-        attempt: invocations.Attempt | None,
-    ) -> Result:
-        """Propose a delete, with a timestamp only if the bucket needs one for a marker or event.
-
-        Older releases can decode only the form without a timestamp.
-        """
-        if bucket not in self._timed_buckets:
-            result = await session.propose(command(0), attempt)
-            if result is not Rejection.DELETE_NEEDS_TIME:
-                return result
-            _remember(self._timed_buckets, bucket)
-        return await session.propose(command(self._clock.wall_ms()), attempt)
-
-
-def _remember(buckets: set[str], bucket: str) -> None:
-    if len(buckets) >= _CACHE_ENTRIES_MAX:
-        buckets.clear()
-    buckets.add(bucket)
+        return await session.propose(command, attempt)
 
 
 def _predict_rejection(

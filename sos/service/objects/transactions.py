@@ -5,8 +5,7 @@ from collections.abc import AsyncGenerator
 from typing import Final, NamedTuple
 
 from sos.base.checksum import crc64nvme
-from sos.base.errors import BlobLost, FeatureNotEnabled, NotAllowed, Unavailable
-from sos.base.features import LEVEL_TRANSACTIONS
+from sos.base.errors import BlobLost, NotAllowed, Unavailable
 from sos.base.limits import COMMAND_BYTES_MAX, KIB
 from sos.base.packing import pack
 from sos.base.timing.clock import Clock
@@ -25,7 +24,6 @@ from sos.catalog.schema.transaction import (
     UndoKey,
 )
 from sos.catalog.store.reading.views import View
-from sos.link.client import CoreLink
 from sos.service.catalog_access.invocations import Attempt
 from sos.service.catalog_access.session import CatalogSession
 from sos.service.encryption.key_requests import EncryptionRequest
@@ -68,7 +66,6 @@ class TransactionService:
 
     def __init__(
         self,
-        link: CoreLink,
         *,
         bodies: BodyStore,
         reader: ObjectReader,
@@ -76,18 +73,11 @@ class TransactionService:
         encryption: BodyEncryption,
         clock: Clock,
     ) -> None:
-        self._link = link
         self._bodies = bodies
         self._reader = reader
         self._keys = keys
         self._encryption = encryption
         self._clock = clock
-
-    def check_level(self, session: CatalogSession) -> None:
-        """Refuse a transaction while a member runs an older release. Raises: FeatureNotEnabled."""
-        level = LEVEL_TRANSACTIONS
-        if self._link.state.reported_level < level and session.peek(View.level) < level:
-            raise FeatureNotEnabled(f"transactions and renames need feature level {level}")
 
     async def identify(
         self,

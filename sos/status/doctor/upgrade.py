@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from sos.base.features import LIMITS_BELOW
+from sos.base.features import LEVEL, LIMITS_BELOW_LEVEL
 from sos.status.doctor.findings import Finding, Severity
 from sos.status.doctor.runbooks import Runbook
 from sos.status.status_types import ClusterStatus
@@ -13,17 +13,14 @@ def check_level(status: ClusterStatus) -> Iterator[Finding]:
 
     The note passes `--strict`, because an operator may keep the option to downgrade on purpose.
     """
-    if status.level is None or status.raisable_level is None:
+    if status.raisable_level is None:
         return
-    limits = [
-        text
-        for level, text in LIMITS_BELOW.items()
-        if status.level < level <= status.raisable_level
-    ]
-    meanwhile = f". These limits apply meanwhile: {' '.join(limits)}" if limits else ""
+    what = status.describe_level()
+    if status.raisable_level == LEVEL:  # The node may run another release than this command.
+        what += f". These limits apply meanwhile: {' '.join(LIMITS_BELOW_LEVEL)}".removesuffix(".")
     yield Finding(
         severity=Severity.NOTE,
         runbook=Runbook.UPGRADE_UNFINISHED,
-        what=status.describe_level() + meanwhile.removesuffix("."),
+        what=what,
         do="run `sos cluster raise-level` once you no longer need to downgrade",
     )

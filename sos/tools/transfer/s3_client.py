@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from yarl import URL
 
 from sos.base.errors import StartRefused
-from sos.base.reporting.level_notice import RAISED_LEVEL_HEADER, announce_rise
 from sos.base.reporting.log_text import printable
 from sos.base.timing.backoff import Backoff
 from sos.base.timing.clock import SystemClock
@@ -245,7 +244,6 @@ class S3Client:
         while True:
             region = self._regions.get(request.bucket, self._settings.region)
             response = await self._send_to(region, request, keys)
-            announce_rise(response.headers.get(RAISED_LEVEL_HEADER))
             if 200 <= response.status < 300:
                 self._has_answered = self._has_succeeded = True
                 return response

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from sos.base.reporting.level_notice import RELEASE_LEVELS
+from sos.base.features import LEVEL
 from tests.support.cluster import backups
 from tests.support.cluster.node_tls import wait_required
 from tests.support.cluster.objects import content
@@ -51,8 +51,8 @@ def check_changes(node, release):
         assert state_of(s3, "past") == state_of(s3, "past-fork") == first
 
 
-def test_every_release_has_a_fixture():
-    assert RELEASE_LEVELS.items() <= LEVELS.items()
+def test_last_release_has_a_fixture():
+    assert max(LEVELS.values()) >= LEVEL - 1
 
 
 @pytest.mark.parametrize("release", LEVELS)

@@ -154,7 +154,6 @@ VOLATILE_HEADERS = {
     "x-amz-id-2",
     "x-sos-index",
     "x-amz-version-id",
-    "x-sos-raised-level",
 }
 
 

@@ -1630,13 +1630,6 @@ MUTANTS: Final = (
         tests={"sim": ["test_setting_that_changes_before_the_commit_holds_for_the_upload[exempt]"]},
     ),
     Mutant(
-        name="M137",
-        bug="An upload is encoded before the feature level is active.",
-        promises=("P39",),
-        edits=[Edit("scheme_on_arrival", "view.level() < LEVEL_ENCODED_BODIES", "False")],
-        tests={"sim": ["test_upload_is_not_encoded_below_the_feature_level"]},
-    ),
-    Mutant(
         name="M138",
         bug="The leader sends a retried write with fragments to members that cannot apply it.",
         promises=("P39",),

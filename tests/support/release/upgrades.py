@@ -5,13 +5,11 @@ from contextlib import ExitStack, chdir, contextmanager
 from types import SimpleNamespace
 
 from sos import __version__
-from sos.base.reporting.level_notice import RELEASE_LEVELS
 from tests.support.cluster import backups
 from tests.support.cluster.fragments import QUICK_UNLINKS, WAIT_S
 from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, Cluster, TestNode
 from tests.support.cluster.objects import until
-from tests.support.cluster.operator import run_json, s3_client
-from tests.support.cluster.releases import checkout
+from tests.support.cluster.operator import run_json
 
 
 def check_release(node, program):
@@ -87,16 +85,6 @@ def upgrade(cluster, node):
 
 def wait_level(node, level):
     until(lambda: (node.status() or {}).get("level") == level, f"level {level}", WAIT_S)
-
-
-def start_release(cluster, commit, release, tmp_path):
-    (tmp_path / "old").mkdir()
-    [node] = cluster.nodes
-    node.program = checkout(commit, tmp_path / "old")
-    cluster.start()
-    wait_level(node, RELEASE_LEVELS[release])
-    s3_client(node).create_bucket(Bucket="site")
-    return node
 
 
 @contextmanager

@@ -11,12 +11,12 @@ from msgspec import Struct
 
 from sos import shared
 from sos.base.features import LEVEL
-from sos.base.reporting.level_notice import RELEASE_LEVELS
 from sos.catalog import schema
 from sos.catalog.schema.commands import Command, Idempotent
 from sos.catalog.schema.fields import Codec
 from sos.catalog.schema.model import BlobBody
 from sos.shared.since import Since, StoredEnum, field_levels, field_types, is_record_type
+from tests.support.release.fixtures import LEVELS
 from tests.support.release.schema import PINNED, describe, stored_classes
 
 RELEASED = json.loads(PINNED.read_text())
@@ -31,7 +31,7 @@ def test_released_class_has_gained_nothing_without_a_level(name):
 
 
 def test_classes_of_the_last_release_are_pinned():
-    assert RELEASED["level"] == max(RELEASE_LEVELS.values())
+    assert RELEASED["level"] == max(LEVELS.values())
 
 
 def test_class_names_are_unique():

@@ -1,8 +1,8 @@
 """Turns the changes that ``BucketChange`` makes into event rows. Pure.
 
 An event's *position* is the number of its command and an ordinal. Its time comes from the command.
-Deletes and tag changes normally carry no time, so a recording bucket rejects them with
-``DELETE_NEEDS_TIME``, and the gateway proposes them again with one.
+A delete or a tag change from 0.9.0 or older may carry no time, and a recording bucket then rejects
+it with ``DELETE_NEEDS_TIME``.
 
 An event names one version, and the key's current version afterwards. It adds that version, removes
 it permanently, or changes its tags. Changes of ACLs and locks, deletes of absent keys, and tags

@@ -64,7 +64,6 @@ export async function send(method, url, { headers, ...options } = {}) {
   } catch (error) {
     throw error.name === "AbortError" ? error : unreachableError();
   }
-  announceRise(response.headers.get("x-sos-raised-level"));
   if (!response.ok) throw answerError(response.status, await response.text());
   return response;
 }
@@ -83,19 +82,7 @@ export async function api(method, route, { body, signal } = {}) {
   const reply = text ? JSON.parse(text) : null;
   // The node says why a grant or a removal lacks its effect.
   for (const notice of reply?.notices ?? []) toast(`Warning: ${visible(notice)}.`, "warning");
-  announceRise(reply?.raised_level);
   return reply;
-}
-
-/**
- * Says that a request has raised the feature level.
- * @param {string | null | undefined} rise Both levels and a release, such as "16 20 0.7.0".
- */
-export function announceRise(rise) {
-  if (!rise) return;
-  const [before, after, release] = rise.split(" ");
-  const loss = `The cluster can no longer return to SOS ${release} or an older release.`;
-  toast(`The feature level rose from ${before} to ${after}. ${loss}`, "warning");
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Sends one file, in parts if it is large. */
 
-import { announceRise, answerError, session, unreachableError } from "../lib/api.js";
+import { answerError, session, unreachableError } from "../lib/api.js";
 import { s3Url } from "../lib/s3.js";
 import { ASK_FOR_CHANGE, CHANGE_HEADER, headersToStore } from "../objects/object.js";
 import { writeInParts } from "./multipart.js";
@@ -55,7 +55,6 @@ function put(target, blob, { headers = {}, signal, onProgress, isFinal }) {
     request.onerror = async () => reject(await explainFailure(blob));
     const resultHeader = isFinal ? CHANGE_HEADER : "ETag";
     request.onload = () => {
-      announceRise(request.getResponseHeader("x-sos-raised-level"));
       if (request.status === 200) resolve(request.getResponseHeader(resultHeader));
       else reject(answerError(request.status, request.responseText));
     };

@@ -21,8 +21,6 @@ EMPTY_SHA256 = hashlib.sha256(b"").hexdigest()
 UNSIGNED = "UNSIGNED-PAYLOAD"
 _HEAD_BYTES_MAX = 256 * 1024
 _DEFAULT_PORTS = {False: 80, True: 443}  # by whether TLS is used; omitted from the Host header
-# The values of x-sos-raised-level in all responses, which the command line announces at the end.
-raised_levels: set[str] = set()
 
 
 class ConnectionLost(Exception):
@@ -260,8 +258,6 @@ class Connection(asyncio.Protocol):
         for line in lines[1:]:
             name, _, value = line.partition(":")
             headers[name.lower()] = value.strip()
-        if "x-sos-raised-level" in headers:
-            raised_levels.add(headers["x-sos-raised-level"])
         bodiless = self._bodiless or status in (204, 304)
         length: int | None = 0
         if not bodiless:
