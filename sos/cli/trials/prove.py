@@ -84,8 +84,7 @@ _PIPE_WIDTH: Final = 140  # The line width if the output is not a terminal.
 @click.option(
     "--no-extensions",
     is_flag=True,
-    help="Do not check transactions, renames, the change feed and snapshots. On an upgraded SOS "
-    "cluster, their first use raises the feature level, which rules out a downgrade.",
+    help="Do not check transactions, renames, the change feed and snapshots.",
 )
 @click.option("--first", is_flag=True, help="Stop at the first violation.")
 @click.option(

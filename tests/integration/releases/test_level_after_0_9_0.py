@@ -1,11 +1,19 @@
 """A store of 0.9.0 keeps its level, and its way back, until the operator or the time raises it."""
 
+import asyncio
+
 import pytest
 from botocore.exceptions import ClientError
 
 from sos.base.features import LEVEL, LEVEL_SERVED_MIN
+from sos.catalog.schema.feed.notifications import NotificationRule, pack_notifications
+from sos.catalog.schema.model import BucketSetting
+from sos.net.address import Address
+from sos.service.ingest.messages import Setting
+from sos.tools.transfer.bulk_client import BulkClient
+from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster.fragments import WAIT_S
-from tests.support.cluster.nodes import REPOSITORY, Cluster
+from tests.support.cluster.nodes import REPOSITORY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import refusal, run, run_json, s3_client, succeed
 from tests.support.cluster.releases import RELEASE_0_9_0, checkout
@@ -51,6 +59,22 @@ def check_post_rule_is_refused(node):
     assert refused.value.response["Error"]["Code"] == "NotImplemented"
 
 
+def convert_put_rule(node):
+    """Store a rule as the conversion of a MinIO volume does, and return the outcome."""
+    rule = NotificationRule(
+        rule_id="put", webhook="hook", event_types=("s3:ObjectCreated:Put",), omits_forms=True
+    )
+    document = pack_notifications((rule,))
+    setting = Setting(setting=BucketSetting.NOTIFICATION, document=document, is_stored=True)
+
+    async def store():
+        address = Address(host=node.host, port=node.admin_port)
+        async with BulkClient(address, ROOT_SECRET_KEY) as bulk:
+            return await IngestClient(bulk).put_setting("site", setting, replaces=True)
+
+    return asyncio.run(store())
+
+
 def counted_s(node):
     return WEEK_S - until(lambda: node.status()["level_rises_in_s"], "a report", WAIT_S)
 
@@ -69,6 +93,7 @@ def test_request_does_not_raise_the_level_under_a_leader_of_either_release(tmp_p
 
         restart(cluster, leader, REPOSITORY)
         counted_s(leader)
+        assert convert_put_rule(leader).is_ok
         for node in cluster.nodes:
             check_post_rule_is_refused(node)
             notify(node, "Put")
