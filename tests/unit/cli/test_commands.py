@@ -83,7 +83,6 @@ def test_ctrl_c_during_imports_prints_no_traceback(module: str) -> None:
 _EXIT_BESIDE_A_THREAD = """
 import ctypes, threading, time
 import sos.cli.commands
-from sos.cli.main import run_program
 def run():
     libc = ctypes.CDLL(None)
     libc.__cxa_atexit(libc.abort, None, None)
@@ -91,6 +90,7 @@ def run():
     print("done")
     raise SystemExit(3)
 sos.cli.commands.run = run
+from sos.cli.main import run_program
 run_program()
 """
 
