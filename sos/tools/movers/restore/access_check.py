@@ -1,6 +1,7 @@
 """Finds out, before a bucket restore writes, whether its result would open any access."""
 
 from collections.abc import AsyncIterator, Callable, Iterator
+from http import HTTPStatus
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from sos.service.ingest.messages import ListedVersion, encode
 from sos.service.ingest.restore_plan import RestorePlan
 from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.tools.movers.restore.listing import ListingCursor
-from sos.tools.transfer.bulk_client import BulkClient
+from sos.tools.transfer.bulk_client import BulkClient, BulkRefused
 from sos.tools.transfer.ingest_client import IngestClient
 
 # Yields each key that is restored, with its current version and all its versions.
@@ -124,5 +125,12 @@ class AccessCheck:
                 yield Pair(key, record, is_current, (same, newest) if is_current else (same,))
 
     async def _denied_readers(self, plan: RestorePlan) -> list[str]:
-        readers: list[str] = await self._bulk.request("restore.denied_readers", [encode(plan)])
-        return readers
+        try:
+            return await self._bulk.request("restore.denied_readers", [encode(plan)])
+        except BulkRefused as error:
+            if error.status != HTTPStatus.NOT_FOUND:  # Release 0.9.0 lacks the route.
+                raise
+            raise StartRefused(
+                f"the node at {self._bulk.address} cannot check who could read {plan.into}: give "
+                "an upgraded node to --admin, or restore unchecked with --allow-denied-readers"
+            ) from error
