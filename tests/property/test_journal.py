@@ -11,6 +11,7 @@ from sos.raft.log.format import (
     HEADER_BYTES,
     RECORD_BYTES,
     Entry,
+    RecordHead,
     encode_records,
     find_records,
     parse_header,
@@ -363,7 +364,7 @@ def test_records_round_trip_in_their_segment_only(entries: list[Entry], segment_
     at = 0
     for command, index, term in entries:
         head = parse_record(memoryview(data), at, seed)
-        assert head == (len(command), 512, index, term)
+        assert head == RecordHead(len(command), 512, index, term)
         assert data[at + RECORD_BYTES :][: len(command)] == command
         other = segment_seed(INCARNATION, segment_id + 1)
         assert parse_record(memoryview(data), at, other) is None

@@ -29,13 +29,13 @@ def test_a_rotated_key_stays_in_its_account(run: Run) -> None:
     async def rotate(keys: AccessKeys) -> None:
         root = await keys.create_account("root")
         account = await keys.create_account(root.number)
-        old, _ = await keys.create(KeyLimits(account=account.canonical_id))
+        old = (await keys.create(KeyLimits(account=account.canonical_id))).access_key
 
         new = await keys.rotate(old)
 
         assert new is not None
         accounts = {row.access_key: row.account for row in await keys.list_keys("")}
-        assert accounts[new[0]] == accounts[old] == account.name
+        assert accounts[new.access_key] == accounts[old] == account.name
         assert [await keys.rotate(text) for text in ("", "x" * 5000)] == [None, None]
 
     _ask(run, rotate)
@@ -52,7 +52,9 @@ def test_keys_and_accounts_are_listed_in_pages(run: Run) -> None:
         rest = await keys.list_keys(first[-1].access_key)
         assert (len(first), await keys.list_keys(rest[-1].access_key)) == (100, [])
         listed = [(row.access_key, row.account) for row in first + rest if not row.root]
-        assert listed == sorted((key, a.name) for (key, _), a in zip(made, accounts, strict=True))
+        assert listed == sorted(
+            (key.access_key, a.name) for key, a in zip(made, accounts, strict=True)
+        )
         root, *some = await keys.list_accounts("")
         last = await keys.list_accounts(some[-1].number)
         assert (root.name, len(last)) == ("root", 1)

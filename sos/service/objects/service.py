@@ -70,7 +70,7 @@ class ObjectService:
         """
         writer = (target.access_key, target.bucket)
         is_small = size_bytes is not None and size_bytes <= INLINE_BYTES_MAX
-        prefix = invocation and invocations.put_prefix(invocation, target, condition)
+        prefix = invocations.put_prefix(invocation, target, condition) if invocation else None
         if invocation is not None and (is_small or not invocation.is_first_attempt):
             condition = ALWAYS
             size_bytes = None

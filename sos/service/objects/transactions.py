@@ -114,7 +114,7 @@ class TransactionService:
         A move causes that denial itself if its caller may not learn that the source is missing.
         Raises: ``denial``.
         """
-        attempt = call and Attempt(access_key, call.fingerprint, self._clock.wall_ms())
+        attempt = Attempt(access_key, call.fingerprint, self._clock.wall_ms()) if call else None
         result = await session.saved_result(attempt, denial)
         return _if_same_request(result, call)
 
@@ -145,7 +145,9 @@ class TransactionService:
             )
             if commit.may_be_large and not _fits_entry(command):
                 raise TransactionTooLarge
-            attempt = call and Attempt(commit.access_key, call.fingerprint, command.modified_ms)
+            attempt = (
+                Attempt(commit.access_key, call.fingerprint, command.modified_ms) if call else None
+            )
             result = await session.propose(command, attempt)
         except Unavailable, NotAllowed, TransactionTooLarge:
             await self._drop(blobs)

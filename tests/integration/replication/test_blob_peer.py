@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.structs import asdict
 
 from sos.base import failpoints
 from sos.base.checksum import crc64nvme
@@ -1581,7 +1582,7 @@ def test_overlapping_batches_transfer_and_throttle_each_blob_once(tmp_path: Path
         first, second, alone = await asyncio.gather(
             bundles.pull([source.address], wanted[:2], throttle=throttle),
             bundles.pull([source.address], wanted, throttle=throttle),
-            target.puller.pull(**wanted[0]._asdict(), holders=[source.address]),
+            target.puller.pull(**asdict(wanted[0]), holders=[source.address]),
         )
 
         assert first == {blob(1), blob(2)}

@@ -688,7 +688,7 @@ MUTANTS: Final = (
                 """
                 if isinstance(claim, Anonymous) and head.method == "DELETE" and self._records:
                     record = next(iter(self._records.values()))
-                    return as_anonymous(head)._replace(access_key=record.access_key), record
+                    return as_anonymous(head).__replace__(access_key=record.access_key), record
                 """,
                 uses="Anonymous",
             )
@@ -1551,7 +1551,7 @@ MUTANTS: Final = (
             Edit(
                 "plan_promotion",
                 "_plan(sides, promoted, present, kms_key)",
-                "(plan := ORIGINAL)._replace("
+                "replace(plan := ORIGINAL, "
                 "handover=replace(plan.handover, pauses_lifecycle=False))",
             )
         ],

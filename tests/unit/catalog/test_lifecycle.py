@@ -152,7 +152,7 @@ def test_write_cost_does_not_grow_with_the_number_of_rules(tmp_path: Path) -> No
 
         results, calls = with_calls(lambda: run(store, log, *commands))
 
-    named = [one.expiry[1] for one in results if isinstance(one, Stored) and one.expiry]
+    named = [one.expiry.rule for one in results if isinstance(one, Stored) and one.expiry]
     assert named == ["999"] * count + ["new"]
     assert calls < 600 * count
 

@@ -65,8 +65,10 @@ def test_first_slices_join_to_the_whole(store, monkeypatch):
 
 
 def test_token_of_0_9_0_continues_within_a_common_prefix(store):
-    after, is_inside = open_token(SECRET, "D4ooiEe4nyF4g-YeaTCXLgJhLzM")
+    position = open_token(SECRET, "D4ooiEe4nyF4g-YeaTCXLgJhLzM")
     with store.view() as view:
-        (page,) = scan(view, delimiter="/", after=after, limit=1, is_inside=is_inside)
+        (page,) = scan(
+            view, delimiter="/", after=position.after, limit=1, is_inside=position.is_inside
+        )
     assert page.common_prefixes == ["a/"]
     store.close()
