@@ -8,6 +8,7 @@ import io
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, closing, suppress
+from copy import replace
 from functools import cache, partial
 from typing import Final, NamedTuple
 
@@ -42,7 +43,7 @@ class _Load(NamedTuple):
         return self.blobs * self.blob_bytes
 
     def scaled(self, scale: float) -> _Load:
-        return self._replace(blobs=max(2, int(self.blobs * scale)))
+        return replace(self, blobs=max(2, int(self.blobs * scale)))
 
     def figures(self, seconds: float, cpu_s: float) -> dict[str, float]:
         return {"MiB/s": self.size_bytes / MIB / seconds, "CPU ms": 1000 * cpu_s / self.blobs}
@@ -71,7 +72,7 @@ def measure(figures: Figures, options: Options) -> None:
     for name in options.layouts or _LAYOUTS:
         layout, default_loads = _LAYOUTS[name]
         loads = options.loads or default_loads
-        layout = layout._replace(has_master_key="put-sse" in loads)
+        layout = replace(layout, has_master_key="put-sse" in loads)
         with lineup.running(figures, options, layout) as stores:
             uvloop.run(_Comparison(figures, options, layout, stores).run(loads))
 
@@ -150,7 +151,7 @@ class _Comparison:
         say(f"  {name}")
         stored = self._stored
         for store in self._stores:  # This waits out an election, and opens the peers' connections.
-            warm_up = load._replace(blobs=stored.blobs)
+            warm_up = replace(load, blobs=stored.blobs)
             await _send(store, _get_with_retries, warm_up, stored.name, stored.blobs)
         for run in range(self._options.runs):
             for store in lineup.in_turn(self._stores, run):

@@ -3,6 +3,7 @@
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence
+from copy import replace
 from typing import Any, Final, NamedTuple
 
 from benchmarks import usage
@@ -73,7 +74,7 @@ class CostMeter:
         status = self._store.status()
         if status:
             if not self._log_index:
-                self._before = self._before._replace(log_index=status["commit_index"])
+                self._before = replace(self._before, log_index=status["commit_index"])
             self._log_index = status["commit_index"]
         if time.monotonic() >= self._memory_due_s:
             self._memory_due_s = time.monotonic() + _MEMORY_S

@@ -7,6 +7,8 @@ has room. The last half of the reserve is only for the journal and the catalog.
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.limits import OBJECT_BYTES_MAX
 
 AMPLE_BYTES: Final = OBJECT_BYTES_MAX * 3 // 2  # Room for the largest blob and its fragment.
@@ -29,7 +31,7 @@ class Purpose(StrEnum):
 _KEPT_QUARTERS: Final = {Purpose.UPLOAD: 4, Purpose.MOVE: 4, Purpose.REPAIR: 3, Purpose.EXCHANGE: 2}
 
 
-class Claim(NamedTuple):
+class Claim(Struct, frozen=True):
     """The space that a new file needs. A known size lets the disk refuse it before any write."""
 
     purpose: Purpose = Purpose.UPLOAD

@@ -8,9 +8,10 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import zip_longest
-from typing import Final, NamedTuple
+from typing import Final
 
 import click
+from msgspec import Struct
 
 from sos.admin.client import for_terminal
 from sos.cli.cells import cell_width, chop, pad
@@ -20,7 +21,7 @@ _USUAL_WIDTH: Final = 80
 _GAP: Final = "  "
 
 
-class Text(NamedTuple):
+class Text(Struct, frozen=True):
     """A text that the terminal wraps. ``plain_end`` follows it without the style."""
 
     text: str = ""

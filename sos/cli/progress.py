@@ -3,8 +3,9 @@
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from rich.console import Console
 
 from sos.admin.client import AdminUnreachable, WaitingForDiskSpace, send_request
@@ -23,7 +24,7 @@ _TRANSFER_REFRESH_S: Final = 0.25
 _TRANSFER_LOG_S: Final = 5.0  # A transfer can take hours, and its output often goes to a log.
 
 
-class Watched(NamedTuple):
+class Watched(Struct, frozen=True):
     """A node whose startup is being watched."""
 
     name: str

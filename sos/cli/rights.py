@@ -1,8 +1,9 @@
 """Fetches and formats what identities and keys may do, for the listings."""
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.admin.client import Answer, decode
@@ -16,7 +17,7 @@ from sos.cli.options import warn
 _Post = Callable[[Operation[Subjects, Any], Subjects], Answer[Any]]
 
 
-class ListedRights(NamedTuple):
+class ListedRights(Struct, frozen=True):
     """The replies of `POST /iam/rights` for any number of names."""
 
     by_name: JsonObject

@@ -70,7 +70,7 @@ class Target(NamedTuple):
         return f"{self.subsystem}_{key}".upper() + suffix
 
 
-class Authority(NamedTuple):
+class Authority(Struct, frozen=True):
     """An external service that MinIO asks about access instead of its stored identities."""
 
     subsystem: str

@@ -7,7 +7,7 @@ current. Otherwise the next attempt starts from a newer view.
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from msgspec import Struct, to_builtins
 
@@ -54,7 +54,7 @@ class Catalog(Protocol):
         ...
 
 
-class _Plan(NamedTuple):
+class _Plan(Struct, frozen=True):
     results: list[Struct | None]
     command: ChangeIdentities | None
     changes: Sequence[RecordChange] = ()

@@ -6,8 +6,9 @@ excess rights remain.
 
 import shlex
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
@@ -32,7 +33,7 @@ _PREFIXES_MAX: Final = 20
 _LEVELS: Final[tuple[Access, ...]] = ("write", "deploy", "read")
 
 
-class Correction(NamedTuple):
+class Correction(Struct, frozen=True):
     commands: list[str]
     result: IdentityRecord  # The record after the commands.
     is_local: bool  # Whether the rights in other buckets stay as they are.

@@ -2,8 +2,9 @@
 
 import json
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.names.kms_key import KmsKey
@@ -49,7 +50,7 @@ _OMITTED: Final = (
 NEVER_MIRRORED: Final = tuple(aspect for aspect, _, _ in _OMITTED)
 
 
-class Plan(NamedTuple):
+class Plan(Struct, frozen=True):
     """The result of promoting or removing a mirror, computed without changing anything."""
 
     protection: BucketProtection  # The bucket's future protection, in this cluster's ids.
@@ -121,7 +122,7 @@ def plan_promotion(
         promoted = closed
         withheld = in_bucket(mirror.bucket, [KMS_READERS_WITHHELD])
     plan = _plan(sides, promoted, present, kms_key)
-    return plan._replace(changes=plan.changes + steps, differences=plan.differences + withheld)
+    return replace(plan, changes=plan.changes + steps, differences=plan.differences + withheld)
 
 
 def plan_removal(view: RowReader, mirror: MirrorRecord) -> Plan:
@@ -129,7 +130,7 @@ def plan_removal(view: RowReader, mirror: MirrorRecord) -> Plan:
     sides = _sides(view, mirror)
     plan = _plan(sides, sides.removed())
     # Without a base, the bucket has none of the source's objects, so no difference matters.
-    return plan if mirror.base else plan._replace(differences=[])
+    return plan if mirror.base else replace(plan, differences=[])
 
 
 def inherited_denies(view: RowReader, mirror: MirrorRecord, plan: Plan) -> tuple[bytes, ...]:

@@ -16,7 +16,9 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from http import client
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 _NEXT_ADDRESS_S: Final = 0.25  # RFC 8305, section 5
 _IDLE_S_MAX: Final = 15.0  # A firewall may forget an older connection without closing it.
@@ -37,7 +39,7 @@ class HandshakeFailed(OSError):
         self.cause = cause
 
 
-class ResponseHead(NamedTuple):
+class ResponseHead(Struct, frozen=True):
     status: int
     headers: Mapping[str, str]  # with lower-case names, and the first value of each
     raw_headers: list[tuple[bytes, bytes]]

@@ -257,8 +257,8 @@ class _Resolver:
     ) -> ops.RenameObject:
         """Return the rename with the reading of its source that a copy would choose."""
         copy = equivalent_copy(rename.bucket, rename.key, rename.source, ALWAYS, rename.acl)
-        others = tuple(copy.source._replace(key=key) for key in rename.readings[1:])
-        copy = replace(copy, source=copy.source._replace(alternatives=others))
+        others = tuple(replace(copy.source, key=key) for key in rename.readings[1:])
+        copy = replace(copy, source=replace(copy.source, alternatives=others))
         chosen = await self.choose_source(exchange, copy, auth_type)
         return replace(rename, source=chosen.source.key)
 

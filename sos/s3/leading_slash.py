@@ -91,15 +91,15 @@ async def resolve_transaction(
     steps = tuple(map(_stored_step, request.steps))
     refuse_repeated_writes(steps)
     conditions = (test._replace(key=_stored(test.key)) for test in request.conditions)
-    return request._replace(steps=steps, conditions=tuple(conditions))
+    return replace(request, steps=steps, conditions=tuple(conditions))
 
 
 async def _resolve_source(session: CatalogSession, source: CopySource) -> CopySource:
     if not await _must_drop(session, source.bucket, [source.key]):
         return source
-    others = (other._replace(key=without_leading_slash(other.key)) for other in source.alternatives)
+    others = (replace(other, key=without_leading_slash(other.key)) for other in source.alternatives)
     alternatives = tuple(other for other in others if other.key)
-    return source._replace(key=_stored(source.key), alternatives=alternatives)
+    return replace(source, key=_stored(source.key), alternatives=alternatives)
 
 
 async def _resolve_rename(session: CatalogSession, rename: ops.RenameObject) -> ops.RenameObject:

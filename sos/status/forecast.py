@@ -11,6 +11,8 @@ from itertools import accumulate, pairwise
 from statistics import correlation, fmean, median
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.status.capacity_types import Forecast
 
 _HOUR_S: Final = 3600
@@ -50,7 +52,7 @@ class _Day(NamedTuple):
     hours: int  # The number of records. Without any, the figures are interpolated.
 
 
-class _Routine(NamedTuple):
+class _Routine(Struct, frozen=True):
     """What the last two cleanups say about the next one."""
 
     cycle_days: int

@@ -13,6 +13,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Final, NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.reporting.telemetry import log
@@ -61,7 +62,7 @@ class _Cursor(NamedTuple):
     noncurrent: int = 0  # The key's noncurrent versions so far.
 
 
-class _ExpiredPage(NamedTuple):
+class _ExpiredPage(Struct, frozen=True):
     """The expired versions of one page, and the next page's position (None at the end)."""
 
     due: list[DueVersion]

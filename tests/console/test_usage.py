@@ -3,6 +3,7 @@
 import math
 import re
 import time
+from copy import replace
 
 import pytest
 from playwright.sync_api import expect
@@ -35,7 +36,7 @@ def past_step(start_s, length_s, space):
     latencies[2], latencies[5] = requests - requests // 10, requests // 10
     traffic = Traffic(requests, errors, requests * MIB // 10, requests * MIB // 5, tuple(latencies))
     freed = (TODAY - start_s) * (space.usable_bytes // 150) // DAY
-    space = space._replace(usable_bytes=space.usable_bytes + freed)
+    space = replace(space, usable_bytes=space.usable_bytes + freed)
     return Step(length_s * 1000, traffic, space, length_s if age_days in INCOMPLETE_DAYS else 0)
 
 

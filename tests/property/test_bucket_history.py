@@ -202,7 +202,7 @@ class History:
             self.do(commands.UploadPart, **upload, **part, salt=SALT if content.data_key else b"")
             parts.append(commands.ListedPart(number=number, etag=body.blob.hex()))
         result = self.do(commands.CompleteUpload, **upload, parts=tuple(parts))
-        self.write(result, {key: content._replace(etag=result.etag)})
+        self.write(result, {key: replace(content, etag=result.etag)})
 
     def copy(self):
         """Copy from any bucket or snapshot. Only a plain object of one part shares its blob."""
@@ -215,7 +215,7 @@ class History:
             headers = StoredHeaders(content_type=self.draw.choice(["text/a", "text/b"]))
             command = copy(old, key, bucket=self.bucket.name, source_bucket=name)
             result = self.catalog.do(replace(command, modified_ms=self.now_ms, headers=headers))
-            self.write(result, {key: state[old]._replace(headers=headers)})
+            self.write(result, {key: replace(state[old], headers=headers)})
 
     def rename(self):
         if state := self.bucket.state:
@@ -237,7 +237,7 @@ class History:
             result = self.do(commands.PutObjectTags, key=key, tags=tags, modified_ms=self.now_ms)
             if self.is_accepted(result, key):
                 versions = self.bucket.versions[key]
-                versions[0] = versions[0]._replace(content=state[key]._replace(tags=tags))
+                versions[0] = replace(versions[0], content=replace(state[key], tags=tags))
 
     def delete(self):
         key = self.draw.choice(KEYS)

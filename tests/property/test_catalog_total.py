@@ -229,7 +229,7 @@ headers = st.builds(
 def encoded_bodies(draw):
     """Apply accepts these under 2+1, unless their ids collide."""
     body = encoded_body()
-    fragments = (one._replace(blob=draw(blobs)) for one in body.fragments)
+    fragments = (replace(one, blob=draw(blobs)) for one in body.fragments)
     return replace(body, blob=draw(blobs), fragments=tuple(fragments))
 
 

@@ -1,5 +1,6 @@
 """What holds for every combination of identity, session and bucket policies and ACLs."""
 
+from copy import replace
 from itertools import product
 
 from hypothesis import given
@@ -77,7 +78,7 @@ def test_deny_wins_wherever_it_stands(own, statement, rows, owner, acl):
 @given(bucket_policies(ACCOUNTS), acls, st.booleans())
 def test_keys_without_a_user_follow_ownership_policy_and_acl_alone(rows, acl, restricts):
     bucket = rules(*rows, acl=acl)
-    bucket = bucket._replace(block=bucket.block._replace(restrict=restricts))
+    bucket = replace(bucket, block=replace(bucket.block, restrict=restricts))
     if rows:
         assert normalize_policy(document(*rows), "buk", minio_compat=False) == document(*rows)
     for caller, permission in product((HOME, OTHER, principal_of(NOBODY, "")), PERMISSIONS):

@@ -6,6 +6,7 @@ Run with ``SOS_SIGNATURES=100000`` before a release.
 import os
 import random
 import string
+from copy import replace
 from typing import Final
 from urllib.parse import quote
 
@@ -72,6 +73,6 @@ def test_botocore_signatures_verify() -> None:
     for number in range(COUNT):
         head = _request(rng)
         assert _authenticate(head) == ACCESS_KEY, (number, head)
-        other = head._replace(path=head.path + "x") if number % 2 else head._replace(method="PATCH")
+        other = replace(head, path=head.path + "x") if number % 2 else replace(head, method="PATCH")
         with pytest.raises(S3Error):
             _authenticate(other)

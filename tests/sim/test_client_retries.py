@@ -1,6 +1,7 @@
 """Clients retry conditional writes through any node while nodes fail and responses are lost."""
 
 import hashlib
+from copy import replace
 
 import pytest
 
@@ -56,7 +57,7 @@ class RetryingClient:
             invocation = Invocation(f"call-{number}", is_first_attempt=attempt == 1)
             request = PutRequest(COUNTER, PLAIN, condition)
             if self.sends_invocation_id:
-                request = request._replace(invocation=invocation)
+                request = replace(request, invocation=invocation)
             data = value(number)
             refusal = await cases.objects.check_write(
                 cases.sessions.internal(), COUNTER, condition, len(data), request.invocation

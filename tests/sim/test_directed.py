@@ -179,7 +179,7 @@ def test_copy_overtaken_by_a_put_has_the_new_bytes(run: Run) -> None:
     assert isinstance(upload(run.ask, _TARGET), Stored)
     # The length is the same, so it cannot reveal the change.
     new = body_of(1, run.ask(_find).record.size_bytes)
-    request = CopyRequest(target=_TARGET._replace(key="copy"), source=_TARGET, headers=None)
+    request = CopyRequest(target=replace(_TARGET, key="copy"), source=_TARGET, headers=None)
     world, disk = run.cluster.world, run.machine.disk
     copied = run.cluster.call(
         lambda cases: cases.copies.copy(cases.sessions.internal(), request), run.machine.gateways[0]

@@ -7,6 +7,7 @@ safety.
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
+from copy import replace
 from functools import partial
 from typing import Any, Final
 
@@ -184,7 +185,7 @@ def test_last_index_of_a_leader_is_not_taken_for_a_commit(run, monkeypatch):
     """P8, P12: a new leader publishes no commit index, and its log may be uncommitted."""
     reply_of, counts = Reply.of, run.cluster.world.counts
     monkeypatch.setattr(
-        Reply, "of", lambda number, own: reply_of(number, own and own._replace(commit_index=0))
+        Reply, "of", lambda number, own: reply_of(number, own and replace(own, commit_index=0))
     )
     leader, follower, _ = run.roles()
     _await_quorum_reads(run, follower)

@@ -5,7 +5,7 @@ No IAM action needs a case here. ``effects`` then checks each change against the
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct, structs
 from msgspec.structs import replace
@@ -64,7 +64,7 @@ class AccessChange(Struct, frozen=True):
 EVERYONE: Final = Subject("anonymous clients", principal_of(NOBODY, ""))
 
 
-class StatedGrant(NamedTuple):
+class StatedGrant(Struct, frozen=True):
     """A grant that a request names. It changes no record if it was in place already."""
 
     account: AccountId

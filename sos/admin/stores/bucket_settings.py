@@ -2,8 +2,9 @@
 
 from collections.abc import Callable, Iterator
 from itertools import compress
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.admin.bucket_text import describe_actions, describe_scope, settings_in
@@ -39,7 +40,7 @@ from sos.s3.settings import S3Settings
 _LINES_MAX: Final = 50  # of one setting
 
 
-class _Source(NamedTuple):
+class _Source(Struct, frozen=True):
     view: View
     bucket: BucketRecord
     rules: BucketRules

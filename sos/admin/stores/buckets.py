@@ -2,10 +2,10 @@
 
 import asyncio
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
-from msgspec import structs
+from msgspec import Struct, structs
 from msgspec.structs import replace
 
 from sos.admin.messages import ROOT_ACCOUNT
@@ -74,7 +74,7 @@ _QUOTA_ATTEMPTS: Final = 10
 _QUOTA_RETRY_S: Final = 0.5
 
 
-class _Stored(NamedTuple):
+class _Stored(Struct, frozen=True):
     """What one view shows of a bucket. The row still lacks its exposure."""
 
     row: BucketRow

@@ -9,7 +9,9 @@ from collections.abc import Callable, Iterable, Sequence
 from difflib import get_close_matches
 from enum import Enum, auto
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.admin.authentication import Caller
 from sos.admin.stores.access_changes import (
@@ -69,7 +71,7 @@ class _Disclosure(Enum):
     ALL_BUCKETS = auto()  # also the names of other buckets
 
 
-class _Kept(NamedTuple):
+class _Kept(Struct, frozen=True):
     """The texts before and after a removed right that is still granted."""
 
     start: str

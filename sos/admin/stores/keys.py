@@ -1,7 +1,7 @@
 """Manages accounts and access keys through the Raft log, for `sos account` and `sos key`."""
 
 import re
-from typing import NamedTuple, TypedDict
+from typing import TypedDict
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -41,7 +41,7 @@ PAGE_ROWS = 100
 _ACCOUNT_NUMBER = re.compile("[0-9]{12}")
 
 
-class KeyPair(NamedTuple):
+class KeyPair(Struct, frozen=True):
     """A new access key with its secret."""
 
     access_key: str

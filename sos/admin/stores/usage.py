@@ -4,7 +4,9 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from functools import reduce
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.admin.operations.usage import (
     MissingMember,
@@ -32,7 +34,7 @@ _UNNOTICED_STOP_MS: Final = 3000
 _UNRECORDED_MS_PER_MEMBER: Final = 1000
 
 
-class Period(NamedTuple):
+class Period(Struct, frozen=True):
     """A range that ends with the unfinished step that contains ``now_s``."""
 
     name: UsageRange

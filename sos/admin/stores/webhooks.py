@@ -4,7 +4,9 @@ import base64
 import json
 import secrets
 from collections import defaultdict
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.admin.operations.webhooks import AddedWebhook, WebhookRow
 from sos.admin.stores.catalog import OperatorCatalog
@@ -38,7 +40,7 @@ _KEY_BYTES: Final = 32
 _BUCKETS_NAMED_MAX: Final = 5  # in an error message
 
 
-class _Uses(NamedTuple):
+class _Uses(Struct, frozen=True):
     """What the rules for one webhook name."""
 
     buckets: set[str]

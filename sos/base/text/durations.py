@@ -1,10 +1,12 @@
 """Parses and formats the durations that people type and read. Pure."""
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 
-class _Unit(NamedTuple):
+class _Unit(Struct, frozen=True):
     seconds: float
     symbol: str
     word: str

@@ -9,7 +9,9 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption, DiskFull, Unavailable
@@ -42,7 +44,7 @@ _LACKING_ROUTE: Final = "/lacking"
 _PIECE_BYTES: Final = 512 * KIB
 
 
-class WantedBlob(NamedTuple):
+class WantedBlob(Struct, frozen=True):
     """A blob's id, size and checksum, as the catalog records them."""
 
     blob_id: BlobId

@@ -11,7 +11,9 @@ from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.free_space import UPLOAD, Claim
@@ -62,7 +64,7 @@ _DIALS_MAX: Final = 8
 IDLE_S_MAX: Final = 60.0  # Connections opened for a burst are closed after this idle time.
 
 
-class _Wait(NamedTuple):
+class _Wait(Struct, frozen=True):
     """How a call waits for its response. See ``PeerClient.call``."""
 
     stall_s: float

@@ -15,7 +15,9 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from operator import itemgetter, lt
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import Corruption
 from sos.base.limits import MIB
@@ -47,7 +49,7 @@ _ABOVE_ALL_KEYS: Final = b"\xff" * 512
 _Subtree = tuple[int, bytes, bytes]  # A page number, and the key range as in ``Leaf``.
 
 
-class Leaf(NamedTuple):
+class Leaf(Struct, frozen=True):
     """A page of rows. A search reaches it for the keys from ``low`` to below ``high``."""
 
     number: int
@@ -84,7 +86,7 @@ class Leaf(NamedTuple):
         return row_keys, values
 
 
-class LargeRow(NamedTuple):
+class LargeRow(Struct, frozen=True):
     """A row whose value has pages of its own."""
 
     row_key: bytes

@@ -259,7 +259,7 @@ class _EnumShape:
         raise refuse("field of an enum")
 
 
-class _UnionShape(NamedTuple):
+class _UnionShape(Struct, frozen=True):
     variants: dict[type, _Shape]
 
     def collect(self, value: object, search: _Search) -> _Map:
@@ -275,7 +275,7 @@ class _UnionShape(NamedTuple):
         return self.variants[type(value)].insert(value, later)
 
 
-class _SequenceShape(NamedTuple):
+class _SequenceShape(Struct, frozen=True):
     element: _Shape
 
     def collect(self, value: tuple[object, ...], search: _Search) -> _Map:
@@ -289,7 +289,7 @@ class _SequenceShape(NamedTuple):
         return tuple(elements)
 
 
-class _TupleShape(NamedTuple):
+class _TupleShape(Struct, frozen=True):
     positions: dict[int, _Shape]
 
     def collect(self, value: tuple[object, ...], search: _Search) -> _Map:

@@ -19,7 +19,9 @@ from enum import Enum
 from functools import partial
 from operator import attrgetter
 from types import NoneType
-from typing import Annotated, Any, Final, NamedTuple, get_args, get_origin
+from typing import Annotated, Any, Final, get_args, get_origin
+
+from msgspec import Struct
 
 from sos.base.packing import PackingError, unpack
 from sos.catalog.schema.fields import Codec, items, number, refuse
@@ -33,7 +35,7 @@ _TOKEN: Final = re.compile(r"[\[\]]|[^\s\[\]]+")
 _NESTED: Final = "["
 
 
-class Computed(NamedTuple):
+class Computed(Struct, frozen=True):
     """An array item that is not a plain field. ``encode`` takes the version and the whole value."""
 
     decode: Callable[[Any], Any]

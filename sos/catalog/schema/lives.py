@@ -4,7 +4,10 @@ A *move* copies a bucket or a cluster: a restore, an import, a fork or a mirror.
 one ``Life`` from this module, and ``all_tables`` derives its lists of tables from that.
 """
 
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.schema.buckets.bucket_aspects import (
     ASPECTS,
@@ -18,7 +21,7 @@ from sos.catalog.schema.buckets.bucket_aspects import (
 from sos.shared.differences import Consequence
 
 
-class Life(NamedTuple):
+class Life(Struct, frozen=True):
     """What happens to the rows of a table. ``restore`` is the restore of a cluster."""
 
     aspect: str  # The name in reports, or "" for rows that need no report of their own.
@@ -65,17 +68,19 @@ UPLOADS: Final = _of_aspect("uploads", removed_by="AbandonUploads")
 PAUSE: Final = _of_aspect("lifecycle_pause", ASPECTS["lifecycle_pause"].bucket_restore)
 EXEMPTION: Final = _of_aspect("erasure")
 HISTORY: Final = _of_aspect("history")
-SCHEDULE: Final = HISTORY._replace(
-    aspect="snapshot_schedule", owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED
+SCHEDULE: Final = replace(
+    HISTORY, aspect="snapshot_schedule", owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED
 )
-TASK: Final = HISTORY._replace(aspect="running_tasks", owner=Owner.BUCKET_NAME)
-LEASES: Final = HISTORY._replace(aspect="", deletion=Deletion.REMOVED, removed_by="_end_leases")
+TASK: Final = replace(HISTORY, aspect="running_tasks", owner=Owner.BUCKET_NAME)
+LEASES: Final = replace(HISTORY, aspect="", deletion=Deletion.REMOVED, removed_by="_end_leases")
 EVENTS: Final = _of_aspect("changes", carried("Old cursors get 410."), removed_by="TrimFeed")
-DELIVERIES: Final = _of_aspect("notification", removed_by="delivery_writes")._replace(
-    owner=Owner.BUCKET_NAME
+DELIVERIES: Final = replace(
+    _of_aspect("notification", removed_by="delivery_writes"), owner=Owner.BUCKET_NAME
 )
-MIRROR: Final = _of_cluster("mirroring", carried("Mirrors are paused."))._replace(
-    owner=Owner.BUCKET_NAME, deletion=Deletion.REFUSED
+MIRROR: Final = replace(
+    _of_cluster("mirroring", carried("Mirrors are paused.")),
+    owner=Owner.BUCKET_NAME,
+    deletion=Deletion.REFUSED,
 )
 
 # --- the cluster ----------------------------------------------------------------------------------
@@ -84,12 +89,13 @@ IDENTITIES: Final = _of_aspect("identities")
 ENCRYPTION: Final = _everywhere("", Owner.CLUSTER, Deletion.KEPT)
 BOOKKEEPING: Final = _of_cluster("", CARRIED)
 LOCAL: Final = _of_cluster("", omitted("The new cluster has its own members, log and replicas."))
-SCAN: Final = BOOKKEEPING._replace(owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED)
-ORIGIN: Final = BOOKKEEPING._replace(owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED)
+SCAN: Final = replace(BOOKKEEPING, owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED)
+ORIGIN: Final = replace(BOOKKEEPING, owner=Owner.BUCKET_NAME, deletion=Deletion.REMOVED)
 # Neither cluster may accept the other's session tokens. The first token creates a new seal.
-SESSIONS: Final = _of_cluster(
-    "sessions", omitted("Temporary credentials end, and clients must renew them.")
-)._replace(if_missing=Consequence.STRICTER)
+SESSIONS: Final = replace(
+    _of_cluster("sessions", omitted("Temporary credentials end, and clients must renew them.")),
+    if_missing=Consequence.STRICTER,
+)
 # A restored copy must not call the webhooks of a cluster that may still run.
 WEBHOOKS: Final = _of_cluster(
     "webhooks", omitted("Events wait until `sos webhook create` adds each webhook again.")

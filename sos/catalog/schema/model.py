@@ -437,7 +437,7 @@ class PartRecord(Struct, frozen=True, kw_only=True):
     salt: bytes = b""  # Empty unless the part is encrypted. ``size_bytes`` counts the plaintext.
 
 
-class Expiry(NamedTuple):
+class Expiry(Struct, frozen=True):
     """An expiration time, and the name of the lifecycle rule that sets it."""
 
     when_ms: int

@@ -225,7 +225,7 @@ Result = (
 )
 
 
-class SavedResult(NamedTuple):
+class SavedResult(Struct, frozen=True):
     """The result that retries of a call receive until ``expires_ms``."""
 
     result: Result

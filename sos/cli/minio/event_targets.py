@@ -2,8 +2,10 @@
 
 import re
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple
+from typing import Final
 from urllib.parse import quote, urlencode
+
+from msgspec import Struct
 
 from sos.admin.operations.webhooks import NewWebhook
 from sos.base.text.text_input import split_list
@@ -162,7 +164,7 @@ def _amqp_url(keys: _Keys) -> str:
     return f"{server}?{urlencode(options, quote_via=quote, errors='surrogateescape')}"
 
 
-class _Kind(NamedTuple):
+class _Kind(Struct, frozen=True):
     keys: tuple[str, ...]  # The supported keys, besides the address.
     url: Callable[[_Keys], str]
 

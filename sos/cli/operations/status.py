@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import click
+from msgspec.structs import replace
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
 from sos.admin.operations.public import STATUS_PATH
@@ -234,7 +235,7 @@ def _summary_line(state: ClusterStatus, *, has_problems: bool) -> Text:
     if state.forecast is not None:
         facts.append(for_terminal(state.forecast.summary))
     advice = "" if health == "healthy" and not has_problems else "  (see `sos doctor`)"
-    return _health_word(health)._replace(plain_end=f"  {', '.join(facts)}{advice}")
+    return replace(_health_word(health), plain_end=f"  {', '.join(facts)}{advice}")
 
 
 def _backup_line(state: ClusterStatus) -> str:

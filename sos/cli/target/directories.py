@@ -8,9 +8,10 @@ from collections import deque
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import click
+from msgspec import Struct
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import trim
@@ -81,7 +82,7 @@ def _intact_drive(data: str) -> str:
     return best.data if any(best.completeness) else store_or_failed_drive(data)
 
 
-class _Drive(NamedTuple):
+class _Drive(Struct, frozen=True):
     data: str
     completeness: tuple[bool, ...]
 

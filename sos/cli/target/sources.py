@@ -20,6 +20,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.admin.client import (
     AdminUnreachable,
     CredentialRefused,
@@ -58,7 +60,7 @@ class Cluster(NamedTuple):
         return cls(public_name(bytes.fromhex(cluster_id)), cluster_id)
 
 
-class Response(NamedTuple):
+class Response(Struct, frozen=True):
     headers: Mapping[str, str]  # with lower-case names
     body_start: bytes
     is_verified: bool

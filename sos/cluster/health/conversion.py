@@ -2,14 +2,15 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from sos.catalog.schema.model import NodeId
 from sos.catalog.schema.replicas.holder_sets import HolderSet
 from sos.shared.redundancy import Scheme
 
 
-class Conversion(NamedTuple):
+class Conversion(Struct, frozen=True):
     """The size of the blobs that change their form, and their disk space before and after."""
 
     size_bytes: int

@@ -3,7 +3,9 @@
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import chain
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.reporting.metrics import Metrics
 from sos.base.timing.clock import Clock
@@ -25,7 +27,7 @@ DELIVERIES_EXAMINED_MAX: Final = 200  # The limit for each refresh, which runs o
 _PAGE_ROWS: Final = 10
 
 
-class _Sample(NamedTuple):
+class _Sample(Struct, frozen=True):
     delivery: Delivery
     lag_s: int = 0
     has_ended: bool = False

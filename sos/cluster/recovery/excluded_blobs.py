@@ -5,7 +5,8 @@ A member votes before it holds every blob, so survivors with the whole log can s
 
 from collections.abc import Collection, Iterable, Iterator, Set
 from contextlib import suppress
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from sos.base.packing import PackingError
 from sos.catalog.redundancy import Redundancy
@@ -19,7 +20,7 @@ from sos.catalog.store.reading.views import View
 from sos.shared.redundancy import Scheme
 
 
-class _Form(NamedTuple):
+class _Form(Struct, frozen=True):
     """One way in which a blob may be stored: as its own file, or as these fragments."""
 
     scheme: Scheme | None

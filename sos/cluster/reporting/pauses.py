@@ -1,6 +1,8 @@
 """What the pauses of lifecycle rules hold back, for the status."""
 
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.catalog.rules.buckets.lifecycle import is_idle_pause
 from sos.catalog.rules.history.schedules import expires_history
@@ -11,7 +13,7 @@ from sos.catalog.store.reading.views import View
 _BUCKETS_COUNTED_MAX: Final = 500  # The status is built on Raft's event loop.
 
 
-class ClusterPause(NamedTuple):
+class ClusterPause(Struct, frozen=True):
     """The pause of the whole cluster. See ``ClusterStatus``."""
 
     is_set: bool = False

@@ -2,8 +2,9 @@
 
 import shlex
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos import __version__
@@ -55,14 +56,14 @@ from sos.status.tolerance import (
 )
 
 
-class UnderReplication(NamedTuple):
+class UnderReplication(Struct, frozen=True):
     """The blobs with fewer reachable replicas than a write quorum, and with none, if known."""
 
     blobs_at_risk: int | None
     unreachable_blobs: int | None
 
 
-class CapacitySummary(NamedTuple):
+class CapacitySummary(Struct, frozen=True):
     """The figures that the status and the metrics share. See ``ClusterStatus``."""
 
     raw_bytes: int | None

@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Sequence, Set
 from functools import partial
 from math import inf
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -129,7 +129,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
         return 0 < self.blobs_missing == self.backlog.lost.blobs - self.backlog.lost.encoded
 
 
-class Plan(NamedTuple):
+class Plan(Struct, frozen=True):
     """The inputs that decide which member gets which replica."""
 
     conditions: Conditions = Conditions()

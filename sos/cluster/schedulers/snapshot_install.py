@@ -9,7 +9,9 @@ import asyncio
 import os
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal
+
+from msgspec import Struct
 
 from sos.base.errors import Corruption, Shortage
 from sos.base.names.node_id import name_of
@@ -82,7 +84,7 @@ def _entry(row: list[Any]) -> tuple[bytes, int, int]:
     return command, index, term
 
 
-class _Failure(NamedTuple):
+class _Failure(Struct, frozen=True):
     """A failed fetch."""
 
     at: float

@@ -17,7 +17,7 @@ so the part of a jump that may correct one cannot be confirmed.
 """
 
 from collections.abc import Collection
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -45,7 +45,7 @@ class ClockReading(Struct, frozen=True, kw_only=True):
     marks_confirmable: bool  # Whether the feature level allows ``downtime_ms``.
 
 
-class _Doubt(NamedTuple):
+class _Doubt(Struct, frozen=True):
     since_ms: int | None  # From this time on, writes may have been dated too early.
     proven_ms: int = 0  # This much of the jump may correct a clock that is known to be wrong.
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable
 from math import inf
 from typing import Final, NamedTuple, Protocol
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
@@ -29,7 +30,7 @@ class RunningTime(NamedTuple):
     trusted_ms: int
 
 
-class ClusterTime(NamedTuple):
+class ClusterTime(Struct, frozen=True):
     """The two times that a majority of the clocks and the trusted time give."""
 
     earlier_ms: int  # What is older than this may expire.

@@ -3,7 +3,9 @@
 Any change of a size moves the later slots, and therefore needs a new ``VERSION``.
 """
 
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 FILE_NAME: Final = "usage_records"  # No bucket can have this name, so no bucket's folder has it.
 MAGIC: Final = b"SOSUSAGE"
@@ -16,7 +18,7 @@ HOUR_S: Final = 3600
 DAY_S: Final = 86400
 
 
-class Extent(NamedTuple):
+class Extent(Struct, frozen=True):
     """The size of a section. Each is a multiple of 4 KiB, so that no slot spans two pages."""
 
     slot_bytes: int

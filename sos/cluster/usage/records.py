@@ -3,6 +3,8 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.cluster.usage.layout import DAY_S, EXTENTS, HOUR_S, SERIES
 from sos.cluster.usage.sections import Section
 from sos.cluster.usage.steps import Series, Step, decode_steps
@@ -18,7 +20,7 @@ class SpacePoint(NamedTuple):
     raw_bytes: int
 
 
-class Changes(NamedTuple):
+class Changes(Struct, frozen=True):
     """A copy of the records for another thread, and the slots of each section that have changed."""
 
     contents: Contents

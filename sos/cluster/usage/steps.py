@@ -4,6 +4,8 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.reporting.traffic import LATENCY_BUCKET_COUNT, NO_TRAFFIC, Traffic
 from sos.cluster.usage.layout import MINUTE_S
 from sos.cluster.usage.sections import Section
@@ -25,7 +27,7 @@ class Space(NamedTuple):
     raw_used_bytes: int
 
 
-class Step(NamedTuple):
+class Step(Struct, frozen=True):
     """What one node saw in a minute, an hour or a day."""
 
     covered_ms: int  # How long the node was running.

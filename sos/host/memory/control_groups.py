@@ -1,7 +1,9 @@
 """Reads the memory limits of this process's control groups, and how much of them is in use."""
 
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 GROUPS: Final = "/sys/fs/cgroup"
 OWN_GROUPS: Final = "/proc/self/cgroup"
@@ -13,7 +15,7 @@ _V2_USAGE: Final = ("anon", "shmem")
 _V1_USAGE: Final = ("total_rss", "total_shmem")
 
 
-class GroupLimit(NamedTuple):
+class GroupLimit(Struct, frozen=True):
     limit_bytes: int
     used_bytes: int  # By all processes in and below the group, without the page cache.
 

@@ -5,19 +5,21 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.host.filesystem import lookup
 
 _TCP_LISTEN: Final = "0A"
 
 
-class Listener(NamedTuple):
+class Listener(Struct, frozen=True):
     port: int
     inode: int  # The processes that share a socket have the same one.
 
 
-class Program(NamedTuple):
+class Program(Struct, frozen=True):
     pid: int
     arguments: list[str]
 

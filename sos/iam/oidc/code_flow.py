@@ -6,7 +6,7 @@ Sources: OpenID Connect Core 1.0, section 3.1; RFC 7636 (PKCE); RFC 9207 (the pa
 import asyncio
 import base64
 import hashlib
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -46,7 +46,7 @@ class Client(msgspec.Struct, frozen=True, kw_only=True):
     __repr__ = repr_without("client_secret")
 
 
-class Attempt(NamedTuple):
+class Attempt(msgspec.Struct, frozen=True):
     """The values that tie the two halves of one sign-in together."""
 
     redirect_uri: str

@@ -77,7 +77,7 @@ class _Failure(msgspec.Struct, frozen=True):
     error: str
 
 
-class Published(NamedTuple):
+class Published(msgspec.Struct, frozen=True):
     discovery: Discovery
     keys: list[Jwk]
 

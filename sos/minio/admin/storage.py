@@ -1,8 +1,8 @@
 """The calls of ``mc admin info`` and ``mc quota``."""
 
-from typing import Annotated, Any, Literal, NamedTuple
+from typing import Annotated, Any, Literal
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from sos import __version__
 from sos.catalog.rules.feed.webhooks import webhook_names
@@ -22,7 +22,7 @@ _Bytes = Annotated[int, Meta(ge=0, le=2**62)]
 _BucketName = Annotated[str, Meta(max_length=63)]
 
 
-class ServerInfo(NamedTuple):
+class ServerInfo(Struct, frozen=True):
     """The part of ``mc admin info`` that the catalog holds."""
 
     usage: dict[str, Any]

@@ -11,7 +11,9 @@ import re
 from collections.abc import Generator, Iterator
 from functools import lru_cache
 from itertools import chain, islice
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.crypto.minio_objects import decrypt_blocks, derived_key
 from sos.blob.erasure.codec import CodecMissing, Coder, load_library
@@ -34,7 +36,7 @@ _HASH_KEY: Final = bytes.fromhex("4be734fa8e238acd263e83e6bb968552040f935da39f44
 _RANDOM_ETAG: Final = re.compile(r".{12}4...[89ab]")
 
 
-class _Piece(NamedTuple):
+class _Piece(Struct, frozen=True):
     shard: Shard
     stored_hash: bytes
     data: bytes

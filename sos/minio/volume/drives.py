@@ -20,7 +20,7 @@ _RESERVED_NAME: Final = "minio"
 _ADVICE: Final = "give all of MinIO's drives, and an empty folder in place of a lost drive"
 
 
-class Drive(NamedTuple):
+class Drive(msgspec.Struct, frozen=True):
     path: Path
     # MinIO was still filling this new drive, so a file that it lacks may not have been deleted.
     is_healing: bool

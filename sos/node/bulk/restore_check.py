@@ -2,6 +2,8 @@
 
 from functools import partial
 
+from msgspec.structs import replace
+
 from sos.admin.bulk.server import BulkCall
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import AccountId, BucketSetting
@@ -37,7 +39,8 @@ def _planned_copy(plan: RestorePlan, view: View) -> PlannedCopy:
             view, backup, bucket=bucket, owner=owner, allows_namesakes=plan.allows_namesakes
         )
         setting = carried.documents.get
-        return rules_in(setting, bucket, setting(BucketSetting.POLICY))._replace(
+        return replace(
+            rules_in(setting, bucket, setting(BucketSetting.POLICY)),
             owner=owner,
             owner_number=principal_of(owner, view.formation().owner_id).number,
             drops_leading_slash=setting(BucketSetting.LEADING_SLASH) is not None,
@@ -45,7 +48,7 @@ def _planned_copy(plan: RestorePlan, view: View) -> PlannedCopy:
 
     source = rules_of(backup.bucket, plan.has_original)
     if plan.lacks_owner:
-        source = source._replace(owner=AccountId(backup.owner_id))
+        source = replace(source, owner=AccountId(backup.owner_id))
     return PlannedCopy(
         source=source,
         copy=rules_of(plan.into, plan.keeps_settings),

@@ -84,7 +84,7 @@ def serve_drives(
         keys_file=new_keys_file(config),
     )
     if website := config.s3.website:
-        ports = ports._replace(website=listen(website, purpose="websites", flag="--website"))
+        ports = replace(ports, website=listen(website, purpose="websites", flag="--website"))
     os.ftruncate(ports.health_file, mmap.PAGESIZE)
     first = None if layout else rules.single_node(findings)
     if layout is None:

@@ -17,7 +17,9 @@ import socket
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
+
+from msgspec import Struct
 
 from sos.base.errors import StartRefused
 from sos.base.reporting.telemetry import log
@@ -54,7 +56,7 @@ _PROCESS_NAMES: Final = {
 }
 
 
-class SharedPorts(NamedTuple):
+class SharedPorts(Struct, frozen=True):
     """The listeners that the nodes of all drives share, and the memory of their ``DriveHealth``."""
 
     s3: socket.socket

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DAMAGE, StartRefused
@@ -265,7 +265,7 @@ class Preflight:
                 growth.check_space(directory, blob_bytes, others)
 
 
-class _Catalog(NamedTuple):
+class _Catalog(Struct, frozen=True):
     environment: Environment
 
     @classmethod

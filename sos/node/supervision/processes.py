@@ -4,7 +4,9 @@ import signal
 import sys
 from enum import Enum
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import (
     EXIT_DAMAGE,
@@ -48,7 +50,7 @@ class NodePhase(Enum):
     DEAD = "dead"
 
 
-class _Child(NamedTuple):
+class _Child(Struct, frozen=True):
     """A child process and its monotonic start time."""
 
     process: Process

@@ -19,7 +19,7 @@ import hmac
 import struct
 from collections.abc import Callable, Iterable
 from enum import IntEnum
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from msgspec import Struct
 
@@ -78,7 +78,7 @@ class Channel(Protocol):
         ...
 
 
-class Seals(NamedTuple):
+class Seals(Struct, frozen=True):
     """The MAC sequences of one side of a connection."""
 
     incoming: Seal

@@ -8,7 +8,7 @@ corruption if a later record shows a sync past it, and a torn tail otherwise.
 
 import struct
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple
+from typing import Final
 from zlib import crc32
 
 from msgspec import Struct
@@ -55,7 +55,7 @@ class SegmentHeader(Struct, frozen=True, kw_only=True):
     incarnation: str
 
 
-class RecordHead(NamedTuple):
+class RecordHead(Struct, frozen=True):
     """The header of a record. It is a tuple because a scan creates one per entry."""
 
     payload_bytes: int

@@ -8,7 +8,10 @@ that is conditional on an ETag also needs ``s3:GetObject``. A missing key is a 4
 caller may list it, and otherwise a 403.
 """
 
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.catalog.schema.commands import DeleteEntry
@@ -20,7 +23,7 @@ BUCKET: Final = "bucket"
 OBJECT: Final = "object"
 
 
-class Permission(NamedTuple):
+class Permission(Struct, frozen=True):
     """A required permission: one action on a bucket or, if ``key`` is set, on an object.
 
     ``version_id`` is as the client sent it, or None for the current version.
@@ -178,7 +181,7 @@ def deniable_permission(operation: ops.BucketOperation) -> Permission | None:
     action = declaration_of(operation).denied_by
     if not action:
         return None
-    return required_permissions(operation)[0]._replace(action=action)
+    return replace(required_permissions(operation)[0], action=action)
 
 
 def entry_permissions(operation: ops.DeleteObjects, entry: DeleteEntry) -> tuple[Permission, ...]:

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.names.admin_actions import Admin
 from sos.catalog.schema.model import AccessKeyRecord
@@ -47,7 +48,7 @@ def bucket_denial(
         return ""
     # Evaluate the caller as the owner. For another account, some actions would be refused without a
     # look at the bucket policy, and its Deny would go unnoticed.
-    rules = rules._replace(owner=caller.principal.account)
+    rules = replace(rules, owner=caller.principal.account)
     if ACTIONS.get(action) == OBJECT:
         decision = decide_on_prefix(caller.principal, rules, action, prefix, context)
     else:

@@ -11,7 +11,9 @@ a resource that names a session bypasses step 2. In SOS, nothing does.
 
 from collections.abc import Mapping
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.policy.model import S3_SCOPE, Effect, Policy, PolicyRequest, Statement, split_arn
@@ -27,7 +29,7 @@ class Grant(Enum):
     ACL = auto()
 
 
-class Decision(NamedTuple):
+class Decision(Struct, frozen=True):
     """The outcome for one action, with the statement that decides or else another ``cause``."""
 
     grant: Grant | None

@@ -5,7 +5,10 @@
 
 from collections.abc import Mapping
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.kms_key import DEFAULT_KMS_KEY, KmsKey
@@ -123,7 +126,7 @@ class SourceAccess(Enum):
     HIDDEN = auto()  # no grant lets the caller read the object, or learn that it is missing
 
 
-class SharedState(NamedTuple):
+class SharedState(Struct, frozen=True):
     """The state that all authorizations in one gateway share."""
 
     cluster: ClusterInfo
@@ -356,7 +359,7 @@ class Evaluator:
         if bucket is None:
             return SourceAccess.MISSING
         rules = self.rules_of(view, bucket)
-        in_bucket = permission._replace(bucket=bucket.name)
+        in_bucket = replace(permission, bucket=bucket.name)
         if is_denied(
             self.principal, rules, in_bucket, with_version(self.context_for(rules), permission)
         ):
@@ -472,7 +475,7 @@ class Evaluator:
         policy = rules.policy
         is_past = permission.bucket != bucket.name
         if is_past:
-            permission = permission._replace(bucket=bucket.name)
+            permission = replace(permission, bucket=bucket.name)
             self._check_later_states(view, bucket, permission)
         if self._awaits_document and (
             principal.uses_document_keys or (policy is not None and policy.uses_document_keys)

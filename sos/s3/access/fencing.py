@@ -4,8 +4,9 @@ The token records the state in which the request was authorized. Apply rejects t
 state has changed.
 """
 
-from typing import Any, NamedTuple, cast
+from typing import Any, cast
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.catalog.schema.command_registry import COMMAND_REGISTRY
@@ -22,7 +23,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import AccessKeyId
 
 
-class FencingToken(NamedTuple):
+class FencingToken(Struct, frozen=True):
     """The command fields that authorization determines.
 
     ``acl`` is the ACL of a new object. ``seen_index`` is the commit index of a copy's source, or 0

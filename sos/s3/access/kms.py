@@ -6,8 +6,9 @@ its bucket. The actions of each operation are those of the S3 API reference.
 """
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
@@ -41,7 +42,7 @@ _NOT_DENIED: Final = Decision(Grant.OWNER, cause="no policy denies it, and it ne
 _WITH_CHECKSUMS: Final = frozenset({"Checksum", "ObjectParts"})
 
 
-class KmsUse(NamedTuple):
+class KmsUse(Struct, frozen=True):
     """One of ``KMS_ACTIONS`` for an object. Without a bucket, it is for any object."""
 
     action: str
@@ -60,7 +61,7 @@ def decide_kms(
     keys |= {VIA_SERVICE: S3_SERVICE, "aws:viaawsservice": "true"}
     has_bucket_key = use.label is KmsLabel.WITH_BUCKET_KEY
     keys[OBJECT_ARN] = ARN_PREFIX + (use.bucket if has_bucket_key else f"{use.bucket}/{use.key}")
-    request = request._replace(context=keys)
+    request = replace(request, context=keys)
     for statement, exempt_names in principal.kms_denies:
         is_exempt = any(pattern.matches(name) for pattern in exempt_names for name in kms_key.names)
         if is_exempt or not statement.covers(use.action):

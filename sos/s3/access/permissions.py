@@ -6,7 +6,9 @@ policies of a user, role or session. The limits of an access key are checked sep
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import NotAllowed
 from sos.catalog.schema.model import NOBODY, ROOT_ACCOUNT, AccountId, ObjectRecord
@@ -41,7 +43,7 @@ _NOT_SHARED: Final = Decision(
 )
 
 
-class BucketRules(NamedTuple):
+class BucketRules(Struct, frozen=True):
     """All access settings of a bucket at one access epoch."""
 
     name: str

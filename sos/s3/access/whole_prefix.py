@@ -56,7 +56,7 @@ def decide_on_prefix(
         policies=principal.policies and tuple(map(resolve, principal.policies)),
         narrowing=tuple(map(resolve, principal.narrowing)),
     )
-    rules = rules._replace(policy=rules.policy and resolve(rules.policy), acl="")
+    rules = replace(rules, policy=rules.policy and resolve(rules.policy), acl="")
     return decide_s3(worst_case, rules, Permission(action, rules.name, f"{prefix}*"), context)
 
 

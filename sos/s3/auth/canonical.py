@@ -11,6 +11,8 @@ from itertools import product
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes
 
+from msgspec.structs import replace
+
 from sos.s3.http.head import RequestHead
 from sos.s3.http.parser import decode_value, raw_headers
 
@@ -102,7 +104,7 @@ def with_removed_headers(
         choices += [base | {"expect": value} for value in ("100-continue", "100-Continue")]
     for restored in choices:
         lines = head.header_lines + [f"{name}:{value}" for name, value in restored.items()]
-        yield head._replace(headers=head.headers | restored, header_lines=lines)
+        yield replace(head, headers=head.headers | restored, header_lines=lines)
 
 
 def _query_candidates(head: RequestHead) -> Iterator[str]:

@@ -8,6 +8,8 @@ that is still unauthenticated gets a small buffer.
 import hashlib
 from typing import Final
 
+from msgspec.structs import replace
+
 from sos.base.limits import KIB
 from sos.s3.errors import InvalidRequest
 from sos.s3.exchange import RawBody
@@ -55,7 +57,7 @@ async def read_small_body(head: RequestHead, raw: RawBody) -> bytes | None:
 
 def with_payload_hash(head: RequestHead, body: bytes) -> RequestHead:
     """Return a head whose signature is valid only if it covers ``body``."""
-    return head._replace(headers=head.headers | {_HEADER: hashlib.sha256(body).hexdigest()})
+    return replace(head, headers=head.headers | {_HEADER: hashlib.sha256(body).hexdigest()})
 
 
 def _too_large() -> InvalidRequest:

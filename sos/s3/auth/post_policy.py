@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from msgspec import Struct
 
@@ -196,7 +196,7 @@ def _invalid(what: str) -> InvalidPolicyDocument:
     return InvalidPolicyDocument(message=f"Invalid Policy: {what}")
 
 
-class FormClaim(NamedTuple):
+class FormClaim(Struct, frozen=True):
     """The access key that a form names, not yet verified."""
 
     access_key: str

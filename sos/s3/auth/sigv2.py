@@ -11,7 +11,9 @@ import re
 from base64 import b64encode
 from collections.abc import Mapping
 from operator import itemgetter
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.s3.auth.canonical import canonical_paths
 from sos.s3.auth.redaction import without_secrets
@@ -57,7 +59,7 @@ SIGNED_PARAMETERS: Final = frozenset(
 _EPOCH_SECONDS: Final = re.compile(r"\d{1,19}", re.ASCII)
 
 
-class ClaimV2(NamedTuple):
+class ClaimV2(Struct, frozen=True):
     """The access key that a request names, not yet verified.
 
     ``strings_to_sign`` holds each spelling that clients are known to sign, the usual one first.

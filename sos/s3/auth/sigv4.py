@@ -14,9 +14,10 @@ from collections.abc import Container, Iterator
 from enum import Enum
 from functools import lru_cache
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.catalog.schema.model import ANONYMOUS
@@ -138,7 +139,7 @@ class Claim(Struct, frozen=True):
 TIGRIS_SELECTORS: Final = ("x-tigris-snapshot", "x-tigris-fork-")
 
 
-class Verified(NamedTuple):
+class Verified(Struct, frozen=True):
     """A verified signature, with the values needed to verify chunk and trailer signatures."""
 
     access_key: str
@@ -565,7 +566,7 @@ def _mismatch(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Signatu
     if "cookie" in head.headers:
         # Browsers send the console's HttpOnly cookie to every port of the host, and a stored page
         # could read it from this error.
-        masked = head._replace(headers=head.headers | {"cookie": HIDDEN})
+        masked = replace(head, headers=head.headers | {"cookie": HIDDEN})
         canonical = canonical_request(masked, claim.signed_headers, claim.payload.text)
     canonical = without_secrets(canonical)
     message = SignatureDoesNotMatch.default_message

@@ -1,6 +1,9 @@
 """Validates the location, tags, ACL and object ownership that a CreateBucket asks for. Pure."""
 
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.buckets.acl import is_public
@@ -30,7 +33,7 @@ _NEEDS_OWNERSHIP: Final = (
 )
 
 
-class BucketConfiguration(NamedTuple):
+class BucketConfiguration(Struct, frozen=True):
     """A ``CreateBucketConfiguration``. ``constraint`` is None if it has no LocationConstraint."""
 
     constraint: str | None = None
@@ -48,9 +51,9 @@ def parse_create_bucket(data: bytes) -> BucketConfiguration:
     for child in parse_document(data, "CreateBucketConfiguration"):
         name = local_name(child)
         if name == "LocationConstraint":
-            found = found._replace(constraint=(child.text or "").strip())
+            found = replace(found, constraint=(child.text or "").strip())
         elif name == "Tags":
-            found = found._replace(tags=parse_tag_nodes(child, BUCKET_TAGS_MAX))
+            found = replace(found, tags=parse_tag_nodes(child, BUCKET_TAGS_MAX))
     return found
 
 

@@ -17,7 +17,7 @@ import hmac
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 
@@ -122,7 +122,7 @@ def parse_version_marker(params: Mapping[str, str]) -> tuple[str, str]:
 
 
 # --- tokens ---------------------------------------------------------------------------------------
-class ListPosition(NamedTuple):
+class ListPosition(Struct, frozen=True):
     """The position after which a page starts.
 
     ``is_inside`` comes from a token of 0.9.0, whose pages could end within a common prefix.

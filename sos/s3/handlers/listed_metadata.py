@@ -4,7 +4,8 @@ An entry shows only what HeadObject and GetObjectTagging would give the caller.
 """
 
 from contextlib import suppress
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from sos.base.errors import NotAllowed
 from sos.base.timing.clock import Clock
@@ -25,7 +26,7 @@ from sos.s3.protocol.metadata import minio_metadata
 from sos.s3.routing.operations import HeadObject
 
 
-class _Listed(NamedTuple):
+class _Listed(Struct, frozen=True):
     """An object of the page. ``version_ids`` are the ways to read it; None is a plain read."""
 
     key: str

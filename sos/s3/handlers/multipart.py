@@ -143,10 +143,10 @@ class MultipartHandlers:
         wanted = whole_algorithm(upload)
         if sent is None:
             assert wanted is not None, "a COMPOSITE upload was refused without a checksum"
-            digests = digests._replace(algorithm=wanted)
+            digests = replace(digests, algorithm=wanted)
         elif wanted is not None and wanted is not sent:
-            digests = digests._replace(also=wanted)
-        body = Upload(exchange, plan._replace(digests=digests), self._admission)
+            digests = replace(digests, also=wanted)
+        body = Upload(exchange, replace(plan, digests=digests), self._admission)
         result = await self._uploads.put_part(
             exchange.session,
             target,

@@ -4,6 +4,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
 
+from msgspec.structs import replace
+
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX
 from sos.base.names.bucket_names import is_bucket_name
@@ -254,7 +256,7 @@ def _head_for_policies(head: RequestHead, fields: Mapping[str, str]) -> RequestH
         for name, value in head.headers.items()
         if not name.startswith(_INEFFECTIVE_HEADERS)
     }
-    return head._replace(headers=headers | _as_headers(fields), query=(), params={})
+    return replace(head, headers=headers | _as_headers(fields), query=(), params={})
 
 
 def _as_headers(fields: Mapping[str, str]) -> dict[str, str]:

@@ -5,6 +5,8 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
+from msgspec.structs import replace
+
 from sos.base.names.admin_actions import Admin
 from sos.catalog.rules.security.stored_policies import identity_policies, mentioning
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS
@@ -38,7 +40,7 @@ async def slash_status(exchange: Exchange, name: str) -> Response:
         caller = exchange.caller
         context = exchange.authorization.context_for(rules)
         has_identities = caller.is_root or not admin_denials(caller, context)[Admin.IDENTITIES]
-        found = _void_grants(view, rules._replace(drops_leading_slash=True), has_identities)
+        found = _void_grants(view, replace(rules, drops_leading_slash=True), has_identities)
         grants = list(islice(found, _GRANTS_MAX + 1))
         return {
             "void_grants": grants[:_GRANTS_MAX],

@@ -111,7 +111,7 @@ class TransactionHandlers:
         )
         request = TransactionRequest((move,), conditions, operation.token)
         # A retry is the same call, although its source may now resolve to another reading.
-        literal = request._replace(steps=(replace(move, source=operation.readings[0]),))
+        literal = replace(request, steps=(replace(move, source=operation.readings[0]),))
         call = await self._identify(exchange, operation.bucket, literal)
         _, result = await self._commit(exchange, operation, request, call, 0)
         if isinstance(result, TransactionRefused) and result.conditions:
@@ -219,7 +219,7 @@ class TransactionHandlers:
             authorizer.authorize_condition,
             about_condition if is_named else None,
         )
-        return request._replace(steps=tuple(steps), conditions=tuple(conditions))
+        return replace(request, steps=tuple(steps), conditions=tuple(conditions))
 
     async def _authorize_each[Part, Answer](
         self,

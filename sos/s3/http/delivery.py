@@ -5,7 +5,9 @@ once, and accepts more only after a third of them has been sent. TLS also hides 
 below its own.
 """
 
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.limits import BODY_IDLE_S_MAX, CLIENT_BYTES_S_MIN, KIB
 
@@ -16,7 +18,7 @@ _STEP_BYTES: Final = 160 * KIB
 STEPS_MAX: Final = 6  # the longest period, in multiples of BODY_IDLE_S_MAX
 
 
-class Progress(NamedTuple):
+class Progress(Struct, frozen=True):
     delivered_bytes: int  # since the connection opened
     queued_bytes: int  # in the transport's write buffer
 

@@ -5,9 +5,10 @@ signatures cover the bytes as they were sent.
 """
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
 from urllib.parse import unquote_to_bytes
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.limits import HEADER_BYTES_MAX
@@ -49,7 +50,7 @@ _SDK_ALGORITHM: Final = "x-amz-sdk-checksum-algorithm"
 _CRCS_OF_NOTHING: Final = {"crc32": "AAAAAA==", "crc32c": "AAAAAA==", "crc64nvme": "AAAAAAAAAAA="}
 
 
-class RequestHead(NamedTuple):
+class RequestHead(Struct, frozen=True):
     """The request line and the headers. It is a named tuple because every request creates one.
 
     ``path`` and ``raw_query`` are as sent, with surrogates for bytes that are not UTF-8. ``query``
@@ -168,7 +169,7 @@ def with_query_headers(head: RequestHead) -> RequestHead:
     checksum = f"x-amz-checksum-{algorithm}"
     if algorithm in _CRCS_OF_NOTHING and added.get(checksum) == _CRCS_OF_NOTHING[algorithm]:
         del added[_SDK_ALGORITHM], added[checksum]
-    return head._replace(headers=added | head.headers) if added else head
+    return replace(head, headers=added | head.headers) if added else head
 
 
 def has_sigv2_query(head: RequestHead) -> bool:

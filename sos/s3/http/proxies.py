@@ -17,6 +17,8 @@ from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.s3.errors import AccessDenied
 
 _HOPS_MAX: Final = 32
@@ -39,7 +41,7 @@ class Origin(NamedTuple):
     scheme: str
 
 
-class _Report(NamedTuple):
+class _Report(Struct, frozen=True):
     """What one family of headers says about the client. ``None``: it says nothing about that."""
 
     address: str | None

@@ -230,8 +230,8 @@ class _Side:
         self._has_own_tags = has_own_tags
         self._principal = (rules.drops_leading_slash and principal.slashless) or principal
         # A statement that loses its conditions must not make the policy count as public.
-        self._rules = rules._replace(
-            block=rules.block._replace(restrict=rules.is_policy_restricted)
+        self._rules = replace(
+            rules, block=rules.block._replace(restrict=rules.is_policy_restricted)
         )
         self._known = dict.fromkeys(RESOURCE_ACCOUNT_KEYS, rules.owner_number)
         self._known.update(principal.context)
@@ -316,7 +316,7 @@ class _Side:
             policies=self._principal.policies and tuple(map(policy, self._own)),
             narrowing=tuple(map(policy, self._narrowing)),
         )
-        rules = self._rules._replace(policy=policy(self._of_bucket))
+        rules = replace(self._rules, policy=policy(self._of_bucket))
         return lambda action, key: decide_s3(
             principal, rules, Permission(action, rules.name, key), {}
         )

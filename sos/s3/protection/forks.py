@@ -1,5 +1,7 @@
 """Stops a fork that someone could read although the source refuses them."""
 
+from msgspec.structs import replace
+
 from sos.catalog.schema.model import AccountId
 from sos.catalog.store.reading.views import View
 from sos.s3.access.buckets.rules_cache import read_rules, rules_in
@@ -23,7 +25,8 @@ async def check_fork_readers(session: CatalogSession, caller: Caller, fork: Fork
         source = view.bucket(fork.bucket)
         if source is None or view.bucket(fork.target) is not None:
             return None
-        private = rules_in(lambda _: None, fork.target, None)._replace(
+        private = replace(
+            rules_in(lambda _: None, fork.target, None),
             owner=caller.account,
             owner_number=principal_of(caller.account, view.formation().owner_id).number,
             drops_leading_slash=source.drops_leading_slash,

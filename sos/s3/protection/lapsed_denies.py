@@ -5,7 +5,8 @@ a new user of the same name. Every report of such a Deny comes from here.
 """
 
 from collections.abc import Iterator
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.protection import BucketProtection
@@ -20,7 +21,7 @@ from sos.s3.protection.description import describe
 from sos.s3.protection.named_policy import NamedPolicy
 
 
-class LapsedDeny(NamedTuple):
+class LapsedDeny(Struct, frozen=True):
     unique_ids: frozenset[str]  # Of the deleted user or role, and of the one that now has its name.
     what: str  # A clause that follows "the policy of the bucket NAME".
     do: str

@@ -2,8 +2,9 @@
 
 import re
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.limits import OBJECT_BYTES_MAX
@@ -20,7 +21,7 @@ from sos.s3.settings import S3Settings
 _DIGITS: Final = re.compile(r"\d{1,19}", re.ASCII)
 
 
-class BodyPlan(NamedTuple):
+class BodyPlan(Struct, frozen=True):
     """How to read a request body. It is a named tuple because every upload creates one.
 
     ``size_bytes`` is the decoded size, or None if it was not announced (superset mode only).

@@ -17,7 +17,9 @@ import binascii
 import hashlib
 from base64 import b64encode
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.checksum import (
     Buffer,
@@ -89,7 +91,7 @@ _HASHERS: Final[dict[ChecksumAlgorithm, Callable[[], Hasher]]] = {
 _BY_HEADER: Final = {f"{HEADER_PREFIX}{algorithm.value}": algorithm for algorithm in _HASHERS}
 
 
-class DigestPlan(NamedTuple):
+class DigestPlan(Struct, frozen=True):
     """The digests that the client declared. It is a named tuple because every upload creates one.
 
     None means that a digest was not declared. The checksum for ``algorithm`` is always computed and
@@ -117,7 +119,7 @@ class DigestPlan(NamedTuple):
 _DEFAULT_PLAN: Final = DigestPlan(algorithm=ChecksumAlgorithm.CRC64NVME)
 
 
-class Digests(NamedTuple):
+class Digests(Struct, frozen=True):
     """The verified digests of a whole body."""
 
     md5: bytes

@@ -7,7 +7,10 @@ them (``RequestAuthorization.source_access``).
 """
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.snapshot_names import is_alias
@@ -19,7 +22,7 @@ _VERSION_MARK: Final = "?versionId="
 _LITERAL_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 
 
-class CopySource(NamedTuple):
+class CopySource(Struct, frozen=True):
     """The object that ``x-amz-copy-source`` names. ``version_id`` is None for the current version.
 
     ``alternatives`` are other readings of an ambiguous header, in order of preference.
@@ -53,7 +56,7 @@ def parse_copy_source(text: str) -> CopySource:
     possible = [reading for reading in readings if len(reading.key.encode()) <= KEY_BYTES_MAX]
     if not possible:
         raise KeyTooLongError(str(len(readings[0].key.encode())), str(KEY_BYTES_MAX))
-    return possible[0]._replace(alternatives=tuple(possible[1:]))
+    return replace(possible[0], alternatives=tuple(possible[1:]))
 
 
 def parse_rename_source(text: str, bucket: str) -> tuple[str, ...]:

@@ -10,6 +10,8 @@ DELETE succeeds. PUT succeeds only if it states the default.
 
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.snapshot_names import alias_of, is_alias
 from sos.s3.auth.sigv4 import Payload
@@ -164,7 +166,7 @@ def without_empty_values(head: RequestHead, settings: S3Settings) -> RequestHead
             for name, value in head.headers.items()
             if value or not _is_optional_header(name)
         }
-        head = head._replace(headers=headers)
+        head = replace(head, headers=headers)
     if not head.query:
         return head
     query = [
@@ -175,7 +177,7 @@ def without_empty_values(head: RequestHead, settings: S3Settings) -> RequestHead
     params: dict[str, str] = {}
     for name, value in query:
         params.setdefault(name, value)
-    return head._replace(query=tuple(query), params=params)
+    return replace(head, query=tuple(query), params=params)
 
 
 def _is_optional_header(name: str) -> bool:

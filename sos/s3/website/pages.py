@@ -1,6 +1,7 @@
 """Chooses and authorizes the answer to a visitor in one view, and thus from one release."""
 
-from typing import NamedTuple
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.limits import KEY_BYTES_MAX
@@ -23,7 +24,7 @@ from sos.service.objects.requests import FoundObject
 from sos.service.services import Services
 
 
-class Release(NamedTuple):
+class Release(Struct, frozen=True):
     """What a site shows. If it is pinned, ``name`` and ``bucket`` are those of the snapshot."""
 
     site: Website
@@ -31,7 +32,7 @@ class Release(NamedTuple):
     bucket: BucketRecord
 
 
-class Page(NamedTuple):
+class Page(Struct, frozen=True):
     """An object that the visitor may read."""
 
     operation: GetObject
@@ -51,7 +52,7 @@ class PageFinder:
         self._reader = services.reader
         self._lookups = services.sessions.catalog.lookups
         # As in MinIO mode, a visitor who may read a key also learns that it is missing.
-        self._shared = shared._replace(minio_compat=True)
+        self._shared = replace(shared, minio_compat=True)
         self._withholds_kms = is_closed_to(
             ANONYMOUS_CALLER.principal, minio_compat=shared.minio_compat
         )
@@ -89,10 +90,10 @@ class PageFinder:
             return follow_rule(rule, key, head, request.scheme)
         falls_back = site.fallback_key and isinstance(outcome, NoSuchKey)
         if falls_back and isinstance(page := find_document(site.fallback_key), Page):
-            return page._replace(is_substitute=True)
+            return replace(page, is_substitute=True)
         if site.error_key and isinstance(page := find_document(site.error_key), Page):
             request.error_code = outcome.code
-            return page._replace(is_substitute=True, error_status=outcome.status)
+            return replace(page, is_substitute=True, error_status=outcome.status)
         return outcome
 
     def release(self, name: str, view: View) -> Release | None:

@@ -5,7 +5,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.names.snapshot_names import alias_of
@@ -36,7 +38,7 @@ _FIRST_STEPS: Final = 3  # These finish a small task within its request. The lea
 _POLL_S: Final = 0.1
 
 
-class BucketCall(NamedTuple):
+class BucketCall(Struct, frozen=True):
     """One client's call on a bucket."""
 
     session: CatalogSession
@@ -54,7 +56,7 @@ class BucketCall(NamedTuple):
         return await self.session.read(on_bucket)
 
 
-class SnapshotPage(NamedTuple):
+class SnapshotPage(Struct, frozen=True):
     """Some snapshots, and the bucket's history settings. The next page follows ``last``."""
 
     snapshots: list[BucketSnapshot]

@@ -7,7 +7,9 @@ inputs use the catalog's stored encodings.
 """
 
 import hashlib
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
 
 from sos.base.packing import pack
 from sos.catalog.schema.commands import FINGERPRINT_BYTES, DeleteEntry, listed_fields
@@ -32,7 +34,7 @@ if TYPE_CHECKING:
     )
 
 
-class Attempt(NamedTuple):
+class Attempt(Struct, frozen=True):
     """One attempt of the call with this fingerprint, made at ``now_ms``."""
 
     access_key: AccessKeyId

@@ -6,6 +6,8 @@ from concurrent.futures import Executor
 from contextlib import aclosing
 from typing import Final, Self
 
+from msgspec.structs import replace
+
 from sos.base.errors import Corruption
 from sos.base.limits import KIB
 from sos.base.timing.clock import IdSource
@@ -87,7 +89,7 @@ class EncryptedBody:
     def digests(self) -> UploadDigests:
         digests = self._plain.digests()
         md5 = self._key.stored_md5(digests.md5)
-        return digests if md5 is digests.md5 else digests._replace(md5=md5)
+        return digests if md5 is digests.md5 else replace(digests, md5=md5)
 
 
 class DecryptedStream:

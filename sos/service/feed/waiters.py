@@ -9,7 +9,9 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Iterable
 from contextlib import ExitStack
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import Unavailable
 from sos.catalog.schema.feed.changes import EventPosition
@@ -31,7 +33,7 @@ _WOKEN_PER_ITERATION: Final = 16
 _UNMATCHED_EVENTS_MAX: Final = 64
 
 
-class _Waiter(NamedTuple):
+class _Waiter(Struct, frozen=True):
     prefix: str
     after: EventPosition
     woken: asyncio.Future[EventPosition]

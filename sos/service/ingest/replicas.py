@@ -17,6 +17,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.errors import OutcomeUnknown, StorageFull, Unavailable
 from sos.blob.fanout import WrittenBlob
 from sos.blob.store.format import BlockChecksums
@@ -44,7 +46,7 @@ _POLLS_PER_NOTICE: Final = 20
 _POLLS_MAX: Final = 300
 
 
-class _Drops(NamedTuple):
+class _Drops(Struct, frozen=True):
     """The members that, as of ``checked_index``, may still unlink a file with the blob's id."""
 
     nodes: set[NodeId]

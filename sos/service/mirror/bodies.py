@@ -13,6 +13,8 @@ import asyncio
 import hashlib
 from typing import Final
 
+from msgspec.structs import replace
+
 from sos.base.limits import MIB
 from sos.catalog.schema.model import ObjectRecord
 from sos.service.mirror.messages import RangeDigest
@@ -41,7 +43,7 @@ def cut(whole: list[Segment], start: int, stop: int) -> list[Segment]:
     """Return the segments for bytes ``[start, stop)`` of a stored body."""
     segments = []
     for segment in whole:
-        segments.append(segment._replace(start=max(start, 0), stop=min(stop, segment.size_bytes)))
+        segments.append(replace(segment, start=max(start, 0), stop=min(stop, segment.size_bytes)))
         start = start - segment.size_bytes
         stop = stop - segment.size_bytes
     return [segment for segment in segments if segment.start < segment.stop]

@@ -1,8 +1,9 @@
 """Reads the pages that a source sends to a mirror: a snapshot's objects, or its differences."""
 
 from collections.abc import Callable, Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.limits import LIST_KEYS_MAX, MIB
@@ -22,7 +23,7 @@ from sos.service.objects.parts import stored_crc64
 _PAGE_BYTES: Final = 4 * MIB  # The entry that reaches this size is the last.
 
 
-class PageQuery(NamedTuple):
+class PageQuery(Struct, frozen=True):
     """The differences from ``base`` to ``snapshot``. Without a base, all objects in key order."""
 
     snapshot: int

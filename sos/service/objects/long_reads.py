@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import Corruption, SosError
 from sos.base.limits import UNLINK_DELAY_S
@@ -61,7 +62,7 @@ class _WatchedSegments(Struct):
         if offset >= self.stop:
             return None
         number, start, stop = part_at(self.manifest, offset, self.stop)
-        return (await self.find_part(number))._replace(start=start, stop=stop)
+        return replace(await self.find_part(number), start=start, stop=stop)
 
     def release(self) -> None:
         if self.leave is not None:

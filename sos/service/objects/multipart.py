@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import aclosing
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.errors import Corruption
@@ -50,7 +51,7 @@ from sos.service.objects.server_side_copy import Copier
 _PARTS_PER_BATCH: Final = 256  # Parts looked up between two yields to the event loop.
 
 
-class ListedParts(NamedTuple):
+class ListedParts(Struct, frozen=True):
     """An open upload and a page of its parts. ``expiry`` is when a lifecycle rule aborts it."""
 
     record: UploadRecord

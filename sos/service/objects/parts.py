@@ -3,7 +3,10 @@
 from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, NamedTuple, Protocol, Self
+from typing import TYPE_CHECKING, Protocol, Self
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption
@@ -21,7 +24,7 @@ if TYPE_CHECKING:
     from sos.blob.rpc.pin_keeper import PinKeeper
 
 
-class Segment(NamedTuple):
+class Segment(Struct, frozen=True):
     """Bytes ``[start, stop)`` of one part.
 
     An inline part has ``data``. Any other part has the record of its ``blob``.
@@ -38,7 +41,7 @@ class Segment(NamedTuple):
     salt: bytes = b""
 
 
-class PartSpan(NamedTuple):
+class PartSpan(Struct, frozen=True):
     """The byte range of a part within its object, and the checksum that the client sent for it."""
 
     start: int
@@ -81,7 +84,7 @@ def find_segments(
         number, part_start, part_stop = part_at(manifest, start, stop)
         if (segment := part_segment(view, upload, number)) is None:
             return None
-        segments.append(segment._replace(start=part_start, stop=part_stop))
+        segments.append(replace(segment, start=part_start, stop=part_stop))
         start += part_stop - part_start
     return segments
 
@@ -91,7 +94,7 @@ def part_segment(view: View, upload: UploadId, number: int) -> Segment | None:
     part = view.part(upload, number)
     if part is None or part.blob is None:
         return None
-    return stored_segment(view, part)._replace(number=number, salt=part.salt)
+    return replace(stored_segment(view, part), number=number, salt=part.salt)
 
 
 def stored_segment(view: View, owner: ObjectRecord | PartRecord) -> Segment:
@@ -118,7 +121,7 @@ def stored_crc64(segments: Sequence[Segment]) -> bytes:
     return total.to_bytes(8)
 
 
-class SourceStream(NamedTuple):
+class SourceStream(Struct, frozen=True):
     """An open stream of a part's bytes."""
 
     chunks: AsyncIterator[memoryview]
@@ -147,7 +150,7 @@ class PinnedSegments:
         if at == len(self._segments):
             return None
         segment = self._segments[at]
-        return segment._replace(start=segment.stop - (self._ends[at] - position))
+        return replace(segment, start=segment.stop - (self._ends[at] - position))
 
     def release(self) -> None:
         self._pins.stop()

@@ -7,6 +7,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from sos.base.errors import Corruption
 from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.rules.trusted_time import enforced_lock
@@ -98,15 +100,15 @@ class ObjectReader:
                 return record
             found = self.locate(view, record) if with_body else _without_location(record)
             if bucket.versioning is not _NEVER_VERSIONED:
-                found = found._replace(is_versioned=True)
+                found = replace(found, is_versioned=True)
             if bucket.configured and has_lock(bucket):
-                found = found._replace(has_lock=True, lock=enforced_lock(view, record))
+                found = replace(found, has_lock=True, lock=enforced_lock(view, record))
             if bucket.configured and target.version is None:
                 rules = lifecycle(view, bucket)
-                found = found._replace(expiry=first_expiry(rules, target.key, record))
+                found = replace(found, expiry=first_expiry(rules, target.key, record))
             if part_number is None or record.manifest is None:
                 return found
-            return found._replace(span=find_span(view, record.manifest, part_number))
+            return replace(found, span=find_span(view, record.manifest, part_number))
 
         return session.read(query)
 
@@ -153,7 +155,7 @@ class ObjectReader:
             return found
         if data is not None:
             data = key.body_cipher().decrypt_small(data, record.size_bytes)
-        return found._replace(data=data, data_key=key)
+        return replace(found, data=data, data_key=key)
 
     async def open(
         self, session: CatalogSession, found: FoundObject, start: int, stop: int

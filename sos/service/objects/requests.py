@@ -41,14 +41,14 @@ class ObjectRef(NamedTuple):
     version: VersionNumber | None = None
 
 
-class Invocation(NamedTuple):
+class Invocation(Struct, frozen=True):
     """One call of an SDK. All of its attempts carry the same ``id``."""
 
     id: str
     is_first_attempt: bool = False  # Also False if the client does not number its attempts.
 
 
-class PutRequest(NamedTuple):
+class PutRequest(Struct, frozen=True):
     """A PutObject without its body."""
 
     target: ObjectRef
@@ -88,7 +88,7 @@ class CopyRequest(Struct, frozen=True, kw_only=True):
     source_customer_key: CustomerKey | None = None
 
 
-class CreateUploadRequest(NamedTuple):
+class CreateUploadRequest(Struct, frozen=True):
     """A CreateMultipartUpload. ``algorithm`` is None if the client named no checksum algorithm."""
 
     target: ObjectRef
@@ -100,7 +100,7 @@ class CreateUploadRequest(NamedTuple):
     encryption: EncryptionRequest | None = None
 
 
-class LockRequest(NamedTuple):
+class LockRequest(Struct, frozen=True):
     """A PutObjectLegalHold if ``legal_hold`` is set, and otherwise a PutObjectRetention.
 
     A retention without a ``mode`` removes the retention.
@@ -113,7 +113,7 @@ class LockRequest(NamedTuple):
     bypasses: bool = False
 
 
-class PartCopyRequest(NamedTuple):
+class PartCopyRequest(Struct, frozen=True):
     """An UploadPartCopy. ``span`` is bytes ``[start, stop)`` of the source, or None for all."""
 
     target: ObjectRef
@@ -125,7 +125,7 @@ class PartCopyRequest(NamedTuple):
     source_customer_key: CustomerKey | None = None
 
 
-class CompleteRequest(NamedTuple):
+class CompleteRequest(Struct, frozen=True):
     """A CompleteMultipartUpload. A field is None if the client did not send it."""
 
     target: ObjectRef
@@ -138,7 +138,7 @@ class CompleteRequest(NamedTuple):
     invocation: Invocation | None = None
 
 
-class UploadDigests(NamedTuple):
+class UploadDigests(Struct, frozen=True):
     """The digests of a whole upload. ``also`` is a second checksum, if one was requested."""
 
     md5: bytes
@@ -146,7 +146,7 @@ class UploadDigests(NamedTuple):
     also: Checksum | None = None
 
 
-class FoundObject(NamedTuple):
+class FoundObject(Struct, frozen=True):
     """The record of a version, with its inline ``data`` or its blob's ``holders`` or ``stripe``.
 
     A multipart object has neither; ``ObjectReader.open`` looks up the parts that it needs.

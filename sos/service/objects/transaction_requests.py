@@ -1,7 +1,5 @@
 """A transaction as a client asks for it, before the bodies of its puts are staged. Pure."""
 
-from typing import NamedTuple
-
 from msgspec import Struct
 
 from sos.catalog.schema.model import StoredHeaders
@@ -21,7 +19,7 @@ class PutData(Struct, frozen=True, kw_only=True):
 Step = PutData | CopyKey | DeleteKey | UndoKey
 
 
-class TransactionRequest(NamedTuple):
+class TransactionRequest(Struct, frozen=True):
     """What a client asks for. ``token`` is empty if it sent none."""
 
     steps: tuple[Step, ...]

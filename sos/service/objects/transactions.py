@@ -2,7 +2,9 @@
 
 import hashlib
 from collections.abc import AsyncGenerator
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import BlobLost, NotAllowed, Unavailable
@@ -43,14 +45,14 @@ class TransactionTooLarge(ValueError):
     """The command does not fit into a log entry. Nothing was proposed."""
 
 
-class Call(NamedTuple):
+class Call(Struct, frozen=True):
     """Identifies a transaction across its retries. ``digest`` covers what the client asked for."""
 
     fingerprint: bytes
     digest: bytes
 
 
-class Commit(NamedTuple):
+class Commit(Struct, frozen=True):
     """One attempt of an authorized transaction. ``encryption`` applies to its puts."""
 
     access_key: AccessKeyId

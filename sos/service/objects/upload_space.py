@@ -5,7 +5,9 @@ is reported only while the nearly full members are enough to explain it.
 """
 
 import asyncio
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import BodyDoesNotFit
 from sos.base.limits import OBJECT_BYTES_MAX
@@ -20,7 +22,7 @@ _REPORT_DELAY_S: Final = 5.0  # A disk can refuse a body before its member has r
 _MARGIN: Final = 1.03  # A file is larger than its body.
 
 
-class NewBlob(NamedTuple):
+class NewBlob(Struct, frozen=True):
     blob: BlobId
     size_bytes: int | None
     scheme: Scheme | None

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 _PAGE_ROWS: Final = 500  # Rows decoded between two yields to the event loop.
 
 
-class SurveyPage(NamedTuple):
+class SurveyPage(Struct, frozen=True):
     """The result for ``checked_count`` consecutive blobs, of which ``last`` has the highest id."""
 
     missing: list[BlobRecord]

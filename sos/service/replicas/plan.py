@@ -10,7 +10,6 @@ never justifies a drop.
 
 from collections.abc import Sequence
 from functools import cached_property, partial
-from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -39,21 +38,21 @@ class Conditions(Struct, frozen=True):
     may_exchange: tuple[NodeId, ...] = ()
 
 
-class Trim(NamedTuple):
+class Trim(Struct, frozen=True):
     """The replicas of ``dropped`` can go once those of ``kept`` are verified."""
 
     kept: tuple[NodeId, ...]
     dropped: tuple[NodeId, ...]
 
 
-class Encode(NamedTuple):
+class Encode(Struct, frozen=True):
     """Write one fragment of ``scheme`` to each target."""
 
     targets: Sequence[NodeId]
     scheme: Scheme
 
 
-class Replace(NamedTuple):
+class Replace(Struct, frozen=True):
     """Write the fragments with these ``numbers`` anew, one to each target."""
 
     targets: Sequence[NodeId]
@@ -62,7 +61,7 @@ class Replace(NamedTuple):
     copied: Sequence[int]
 
 
-class Replicate(NamedTuple):
+class Replicate(Struct, frozen=True):
     """Write the whole blob to each target, in place of its fragments."""
 
     targets: Sequence[NodeId]

@@ -50,7 +50,7 @@ class BodyRef(NamedTuple):
     size_bytes: int
 
 
-class Row(NamedTuple):
+class Row(msgspec.Struct, frozen=True):
     """A catalog row as stored, with its checksum. Blobs and inline bodies have a ``body``.
 
     The row of an inline body is encoded as if the body were empty.
@@ -61,7 +61,7 @@ class Row(NamedTuple):
     body: BodyRef | None
 
 
-class BodyPiece(NamedTuple):
+class BodyPiece(msgspec.Struct, frozen=True):
     """Verified bytes of a body, at most 1 MiB."""
 
     blob: BlobId
@@ -70,7 +70,7 @@ class BodyPiece(NamedTuple):
     is_last: bool
 
 
-class MissingBody(NamedTuple):
+class MissingBody(msgspec.Struct, frozen=True):
     """A body that no holder can supply. Pieces of its beginning may have come before."""
 
     blob: BlobId

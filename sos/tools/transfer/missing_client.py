@@ -7,7 +7,9 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from tempfile import TemporaryFile
-from typing import IO, NamedTuple
+from typing import IO
+
+from msgspec import Struct
 
 from sos.catalog.schema.model import BlobId
 from sos.service.ingest.messages import Outcome
@@ -18,12 +20,12 @@ from sos.tools.transfer.ingest_client import receive_outcomes
 _Pages = Callable[[], Iterable[Sequence[BlobId]]]
 
 
-class ClusterFacts(NamedTuple):
+class ClusterFacts(Struct, frozen=True):
     lineage: str  # As in a backup's manifest.
     blob_count: int
 
 
-class ObjectName(NamedTuple):
+class ObjectName(Struct, frozen=True):
     bucket: str
     key: str
     version_id: str  # "" for an unfinished upload.

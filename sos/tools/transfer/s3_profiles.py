@@ -6,7 +6,7 @@ Source: AWS SDKs and Tools Reference Guide, "Shared config and credentials files
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import Any
 lazy import configparser  # Most commands read no profile.
 
 from msgspec import Struct
@@ -22,7 +22,7 @@ class _Absent(StartRefused):
     """The profile does not exist, or one of its files cannot be opened."""
 
 
-class AwsFiles(NamedTuple):
+class AwsFiles(Struct, frozen=True):
     """The two files, in the forms that botocore's parsers return."""
 
     config: dict[str, Any]
@@ -45,7 +45,7 @@ class Profile(Struct, frozen=True):
         return self.values.get(setting, "").strip()
 
 
-class NamedEndpoint(NamedTuple):
+class NamedEndpoint(Struct, frozen=True):
     origin: str  # Names the flag, variable or profile in a message.
     url: str
     is_of_profile: bool = False

@@ -4,7 +4,9 @@ Ids are spread over the directories by their last byte, so each window reads all
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.blob.rate_limit import DiskStep
 from sos.blob.store.files import BlobFiles
@@ -17,7 +19,7 @@ _SAMPLE_IDS: Final = 4096
 _STEP_IDS: Final = 4096  # Small directories share a step, up to about this many files.
 
 
-class Window(NamedTuple):
+class Window(Struct, frozen=True):
     """The ids of all files in one range, which ends at ``through``, in ascending order."""
 
     ids: Iterator[BlobId]

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 
@@ -32,7 +32,7 @@ _SAVE_S: Final = 30.0  # How often a routine pass saves its position.
 _RETRY_S: Final = 60.0
 
 
-class CompletedPass(NamedTuple):
+class CompletedPass(Struct, frozen=True):
     """The start of a finished pass. Every replica missing at that time is recorded as lost."""
 
     began_ms: int  # The wall time.

@@ -11,7 +11,9 @@ the replica as gained.
 import asyncio
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
@@ -36,7 +38,7 @@ _PAGE_PAUSE_S: Final = 0.01  # A long backup can leave millions of rows to step 
 _LOCK: Final = (b"dropped replicas",)
 
 
-class _Plan(NamedTuple):
+class _Plan(Struct, frozen=True):
     """What to do with some dropped replicas. A replica in neither list has to wait."""
 
     round: int

@@ -8,6 +8,8 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Final, NamedTuple, Protocol
 
+from msgspec import Struct
+
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Unavailable
 from sos.blob.rpc.client import PeerClient
@@ -28,7 +30,7 @@ class Pulled(NamedTuple):
     is_here: bool
 
 
-class Outcomes(NamedTuple):
+class Outcomes(Struct, frozen=True):
     """The results since the last page, and the bytes received of unfinished blobs."""
 
     pulled: list[Pulled]

@@ -68,7 +68,7 @@ class _Referenced(NamedTuple):
     holders: frozenset[NodeId]
 
 
-class _Group(NamedTuple):
+class _Group(Struct, frozen=True):
     """The blobs for one worker. With ``sources``, they are requested as one batch."""
 
     sources: tuple[PeerAddress, ...]

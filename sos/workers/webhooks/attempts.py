@@ -1,11 +1,13 @@
 """The input and the result of one attempt to deliver an event. Pure."""
 
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 ATTEMPT_S_MAX: Final = 10.0  # From the DNS lookup to the response or the broker's confirmation.
 
 
-class Message(NamedTuple):
+class Message(Struct, frozen=True):
     """The request for one event. ``message_id`` is the same in every attempt, on every leader."""
 
     message_id: str
@@ -16,7 +18,7 @@ class Message(NamedTuple):
     minio_event_name: str = ""  # Only the event of an arn:minio: rule has this.
 
 
-class Failure(NamedTuple):
+class Failure(Struct, frozen=True):
     """Why an attempt failed. ``status`` is None if there was no HTTP response.
 
     ``reason`` appears in the public status. It never quotes the URL, which may hold a token or a

@@ -14,7 +14,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+
+from msgspec import Struct
 
 from sos.base.errors import OutcomeUnknown, Unavailable
 from sos.base.reporting.telemetry import log
@@ -56,7 +58,7 @@ _SCAN_ROWS_MAX: Final = 100  # The events that one step may filter out before it
 Send = Callable[[WebhookRecord, Message], Awaitable[Failure | None]]
 
 
-class _Step(NamedTuple):
+class _Step(Struct, frozen=True):
     """What follows the current position: a gap, a message, or events that no rule selects."""
 
     stored: Delivery

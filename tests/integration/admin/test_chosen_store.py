@@ -2,6 +2,7 @@
 
 import re
 import socket
+from copy import replace
 from types import SimpleNamespace
 
 import pytest
@@ -132,7 +133,7 @@ def test_sos_admin_reaches_the_cluster_of_a_stopped_node(run, other, tmp_path):
         (tmp_path / name).write_bytes((other.data / name).read_bytes())
     address = f"127.0.0.1:{free_ports(1)[0]}"
     moved = {"admin_address": address, "admin_url": f"http://{address}"}
-    write_addresses(tmp_path, read_addresses(other.data)._replace(**moved))
+    write_addresses(tmp_path, replace(read_addresses(other.data), **moved))
     assert run(f"{CHANGE} --data {tmp_path}", SOS_ADMIN=f":{other.admin_port}").err == ""
 
 

@@ -4,6 +4,7 @@ import http.client
 import json
 import os
 from contextlib import closing
+from copy import replace
 
 import pytest
 from click.testing import CliRunner
@@ -117,7 +118,7 @@ def test_unusable_admin_variables_do_not_stop_a_command_for_the_s3_port(usual, t
 
 def copy_with(node, directory, **addresses):
     (directory / "root-keys").write_bytes((node.data / "root-keys").read_bytes())
-    write_addresses(directory, read_addresses(node.data)._replace(**addresses))
+    write_addresses(directory, replace(read_addresses(node.data), **addresses))
 
 
 def test_only_the_flag_falls_back_from_a_stopped_member(usual, tmp_path):
@@ -142,7 +143,7 @@ def test_the_directory_of_a_demo_means_a_running_node(other, tmp_path):
     (tmp_path / "demo.json").touch()
     (tmp_path / "n1").mkdir()
     stopped = f"127.0.0.1:{free_ports(1)[0]}"
-    write_addresses(tmp_path / "n1", read_addresses(other.data)._replace(admin_address=stopped))
+    write_addresses(tmp_path / "n1", replace(read_addresses(other.data), admin_address=stopped))
     (tmp_path / "n2").symlink_to(other.data)
     assert buckets(f"--data {tmp_path}") == buckets(SOS_DATA=tmp_path) == ["photos"]
 

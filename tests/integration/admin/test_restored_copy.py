@@ -3,6 +3,7 @@
 import base64
 import json
 import shutil
+from copy import replace
 from functools import partial
 from types import SimpleNamespace
 
@@ -85,7 +86,7 @@ def test_the_directory_of_a_copy_never_changes_the_original(sites, tmp_path, sta
     if state == "stopped":
         address = f"127.0.0.1:{free_ports(1)[0]}"
         urls = dict.fromkeys(("admin_url", "s3_url"), f"http://{address}")
-        write_addresses(tmp_path, sites.copy._replace(admin_address=address, **urls))
+        write_addresses(tmp_path, replace(sites.copy, admin_address=address, **urls))
     elif state == "address taken over":
         write_addresses(tmp_path, read_addresses(sites.original.data))
 

@@ -1666,7 +1666,7 @@ def test_blob_with_a_wrong_length_ends_its_batch(tmp_path: Path, size: int) -> N
         source, target = made
         stored = [await source.put(blob(number), body(20_000)) for number in (1, 2, 3)]
         wanted = [WantedBlob(one.blob_id, one.size_bytes, one.crc64) for one in stored]
-        wanted[1] = wanted[1]._replace(size_bytes=size)
+        wanted[1] = replace(wanted[1], size_bytes=size)
         BatchServer(source.files).serve(source.server)
         bundles = BatchReader(target.files, target.peers, self_id=target.id)
 

@@ -4,6 +4,7 @@ import asyncio
 import random
 import tracemalloc
 from contextlib import suppress
+from copy import replace
 from itertools import combinations
 
 import pytest
@@ -38,8 +39,8 @@ def _lose(stripe, *numbers):
     """Return a stripe in which these fragments have neither a holder nor a file."""
     fragments = list(stripe.fragments)
     for number in numbers:
-        fragments[number] = fragments[number]._replace(blob_id=blob(99), holders=())
-    return stripe._replace(fragments=tuple(fragments))
+        fragments[number] = replace(fragments[number], blob_id=blob(99), holders=())
+    return replace(stripe, fragments=tuple(fragments))
 
 
 def _open(node, stripe, start=0, stop=None, *, data=DATA, holders=()):
@@ -169,7 +170,7 @@ def test_a_wrongly_decoded_byte_is_never_served(tmp_path, monkeypatch, span, los
 def test_a_read_from_wrong_parity_fails_the_checksum_of_the_lost_fragment(tmp_path, lost):
     async def test(nodes):
         stripe, other = await _encode(nodes, 2), await _encode(nodes, 2, DATA[::-1], first_id=20)
-        mixed = stripe._replace(fragments=(*stripe.fragments[:2], other.fragments[2]))
+        mixed = replace(stripe, fragments=(*stripe.fragments[:2], other.fragments[2]))
         with pytest.raises(Corruption, match="decoded"):
             await _rest(await _open(nodes[2], _lose(mixed, lost)))
 
@@ -193,7 +194,7 @@ def test_all_fragments_may_be_corrupt_in_different_blocks(tmp_path):
             _corrupt(nodes, number, block=number)
         await _check(nodes[0], stripe)
         await until(lambda: all(blob(10 + n) in nodes[n].lost for n in range(3)))
-        unlisted = Stripe(2, tuple(one._replace(holders=()) for one in stripe.fragments))
+        unlisted = Stripe(2, tuple(replace(one, holders=()) for one in stripe.fragments))
         await _check(nodes[1], unlisted)
 
     run(tmp_path, 3, test)

@@ -5,6 +5,7 @@ import json
 import os
 import re
 from collections import Counter
+from copy import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -117,7 +118,7 @@ def test_multipart_etags_survive_and_a_cut_download_resumes(old, new, bucket, ru
 
     def cut(request):
         if request.is_download and "range" not in request.headers:
-            return request.forward()._replace(sent_bytes=MIB)
+            return replace(request.forward(), sent_bytes=MIB)
         return None
 
     report = run(through=cut)

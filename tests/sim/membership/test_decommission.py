@@ -45,7 +45,7 @@ class _Scenario:
 
     def put(self, key: str, *, size: int = _SIZE) -> Any:
         headers = StoredHeaders(content_type="a/b")
-        request = PutRequest(target=_TARGET._replace(key=key), headers=headers)
+        request = PutRequest(target=replace(_TARGET, key=key), headers=headers)
         body = Body(body_of(1, size), 0.0, declares_length=True)
         return self.call(lambda cases: cases.objects.put(cases.sessions.internal(), request, body))
 

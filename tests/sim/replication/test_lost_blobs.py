@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import closing
+from copy import replace
 from functools import partial
 from typing import Any, Final
 
@@ -88,7 +89,7 @@ def _listing(target: ObjectRef, upload: UploadId, *parts: ListedPart) -> Complet
 
 
 async def _copy(cases: Services) -> Result:
-    copy = _OBJECT._replace(key="copy")
+    copy = replace(_OBJECT, key="copy")
     return await cases.copies.copy(
         cases.sessions.internal(), CopyRequest(target=copy, source=_OBJECT, headers=None)
     )

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from copy import replace
 
 from click.testing import CliRunner
 
@@ -107,7 +108,7 @@ class Cell:
         return {
             request
             for request in successful(reads, copy.port, copy.bucket)
-            if request._replace(key=SECRET + NEW) not in bucket.allowed
+            if replace(request, key=SECRET + NEW) not in bucket.allowed
         }
 
     def _kept_reads(self):

@@ -316,7 +316,7 @@ def _writes(rules: Rules, world: World, place: int, catalog: Catalog) -> Iterato
     counted = listed if rules.leaving_counted else listed - leaving
     entry = Entry(world.nodes[place].term, write=1)
     for holders in combinations(sorted(counted), write_quorum(catalog.members.members, None)):
-        after = world._replace(writes_left=0, holders=frozenset(holders))
+        after = replace(world, writes_left=0, holders=frozenset(holders))
         yield (
             f"n{place} commits the blob, stored on {_names(holders)}",
             *appending(rules, after, place, entry),
@@ -345,7 +345,7 @@ def _lists(rules: Rules, world: World, place: int, catalog: Catalog, commit: int
         listed, leaving, moved, storage = _in_model(members)
         holders = world.holders | copies
         entry = Entry(node.term, listed=listed, leaving=leaving, moved=moved, storage=storage)
-        after, wrong = appending(rules, world._replace(holders=holders), place, entry)
+        after, wrong = appending(rules, replace(world, holders=holders), place, entry)
         is_short = len(holders & (listed - leaving)) < write_quorum(members.members, None)
         # A replica lost to a wipe is not the list's fault, unless the list removes another one.
         sent_away = (before - listed) & present
@@ -458,7 +458,7 @@ def _request_completes(
                 last_list_committed=True,
             ):
                 return False
-            catalog = catalog._replace(lists=(*catalog.lists, _in_model(step.members)))
+            catalog = replace(catalog, lists=(*catalog.lists, _in_model(step.members)))
         else:
             empty = {place for place, _ in listed - present}
             unmoved = {place for place in empty if move(place) in {*rules.requests} - {request}}

@@ -94,11 +94,11 @@ class World(NamedTuple):
     is_short: bool = False
 
     def changed(self, at: int, **fields) -> World:
-        nodes = (*self.nodes[:at], self.nodes[at]._replace(**fields), *self.nodes[at + 1 :])
-        return self._replace(nodes=nodes)
+        nodes = (*self.nodes[:at], replace(self.nodes[at], **fields), *self.nodes[at + 1 :])
+        return replace(self, nodes=nodes)
 
     def spent(self, bound: str) -> World:
-        return self._replace(left=self.left._replace(**{bound: getattr(self.left, bound) - 1}))
+        return replace(self, left=replace(self.left, **{bound: getattr(self.left, bound) - 1}))
 
 
 class Left(NamedTuple):
@@ -126,18 +126,18 @@ def _leader_steps(rules: Rules, world: World) -> Steps:
     for at in world.holders if world.left.batches else ():
         batch = Batch(at, world.replicas, world.holders - {at})
         if not rules.verifies:
-            batch = batch._replace(unasked=NOBODY, verified=batch.unasked)
-        planned = world.spent("batches")._replace(batches=world.batches | {batch})
+            batch = replace(batch, unasked=NOBODY, verified=batch.unasked)
+        planned = replace(world.spent("batches"), batches=world.batches | {batch})
         yield f"a leader plans to drop n{at}", planned
     for batch in world.batches:
-        rest = world._replace(batches=world.batches - {batch})
+        rest = replace(world, batches=world.batches - {batch})
         if not batch.unasked:
             yield f"the drop of n{batch.node} is applied", _apply_drop(rules, rest, batch)
             continue
         at = min(batch.unasked)
         verified = batch.verified | {at} if world.nodes[at].has_file else batch.verified
-        asked = batch._replace(unasked=batch.unasked - {at}, verified=verified)
-        yield f"n{at} verifies its file", rest._replace(batches=rest.batches | {asked})
+        asked = replace(batch, unasked=batch.unasked - {at}, verified=verified)
+        yield f"n{at} verifies its file", replace(rest, batches=rest.batches | {asked})
 
 
 @cache
@@ -189,7 +189,7 @@ def _apply_drop(rules: Rules, world: World, batch: Batch) -> World:
     holders, index = world.holders - {batch.node}, world.index + 1
     real = {at for at in holders & world.staying if world.nodes[at].has_file}
     is_short = len(real | batch.failed_since) < world.replicas
-    dropped = world._replace(holders=holders, index=index, is_short=is_short)
+    dropped = replace(world, holders=holders, index=index, is_short=is_short)
     return dropped.changed(batch.node, dropped_at=index)
 
 
@@ -199,16 +199,16 @@ def _report_steps(rules: Rules, world: World) -> Steps:
             # A download that began before the drop can end at any time.
             yield f"n{at} pulls the blob", world.changed(at, has_file=True)
         if world.left.gains and node.has_file and not (node.dropped_at and rules.skips_fenced):
-            sent = world.spent("gains")._replace(gains=world.gains | {(at, world.index)})
+            sent = replace(world.spent("gains"), gains=world.gains | {(at, world.index)})
             yield f"n{at} finds its file and reports it", sent
         if node.has_failed and not node.has_file and at in world.holders:
-            yield f"n{at} reports its loss", world._replace(holders=world.holders - {at})
+            yield f"n{at} reports its loss", replace(world, holders=world.holders - {at})
     for at, checked_index in world.gains:
-        node, after = world.nodes[at], world._replace(gains=world.gains - {(at, checked_index)})
+        node, after = world.nodes[at], replace(world, gains=world.gains - {(at, checked_index)})
         dropped_at = node.dropped_at if rules.fences else 0
         cleared_through = node.cleared_through if rules.ignores_old_gains else 0
         if not _is_gain_refused(checked_index, dropped_at, cleared_through):
-            after = after._replace(holders=after.holders | {at})
+            after = replace(after, holders=after.holders | {at})
         yield f"the gain of n{at} is applied", after
 
 
@@ -223,20 +223,20 @@ def _collector_steps(rules: Rules, world: World) -> Steps:
             case "unlinking":
                 yield f"n{at} keeps its file", world.changed(at, collector="clearing")
                 if not rules.locks:
-                    sent = world._replace(clears=world.clears | {(at, node.round)})
+                    sent = replace(world, clears=world.clears | {(at, node.round)})
                     yield f"another gateway of n{at} takes the replica back", sent
                 is_pinned = rules.reader == "pinning" and at in (world.looked_up or ())
                 if not (is_pinned and rules.obeys_pins):
                     yield f"n{at} unlinks", world.changed(at, collector="clearing", has_file=False)
             case "clearing":
-                sent = world._replace(clears=world.clears | {(at, node.round)})
+                sent = replace(world, clears=world.clears | {(at, node.round)})
                 yield f"n{at} proposes to clear its row", sent.changed(at, collector="waiting")
             case "waiting" if (at, node.round) not in world.clears:
                 yield f"n{at} gets its answer", world.changed(at, collector="idle")
         if world.left.restarts and node.collector != "idle":
             yield f"n{at} restarts", world.spent("restarts").changed(at, collector="idle")
     for at, round_number in world.clears:
-        node, after = world.nodes[at], world._replace(clears=world.clears - {(at, round_number)})
+        node, after = world.nodes[at], replace(world, clears=world.clears - {(at, round_number)})
         if round_number == node.round:
             through = max(node.cleared_through, node.dropped_at)
             after = after.changed(at, dropped_at=0, cleared_through=through, round=node.round + 1)
@@ -247,30 +247,30 @@ def _fault_steps(rules: Rules, world: World) -> Steps:
     for at, node in enumerate(world.nodes):
         if world.left.losses and node.has_file:
             batches = frozenset(
-                batch._replace(failed_since=batch.failed_since | (batch.verified & {at}))
+                replace(batch, failed_since=batch.failed_since | (batch.verified & {at}))
                 for batch in world.batches
             )
             lost = world.spent("losses").changed(at, has_file=False, has_failed=True)
-            yield f"n{at} loses its file", lost._replace(batches=batches)
+            yield f"n{at} loses its file", replace(lost, batches=batches)
         if world.left.removals and at in world.staying:
-            yield f"n{at} leaves", world.spent("removals")._replace(staying=world.staying - {at})
+            yield f"n{at} leaves", replace(world.spent("removals"), staying=world.staying - {at})
     if world.left.changes:
         replicas = rules.new_replicas[-world.left.changes]
-        yield f"R becomes {replicas}", world.spent("changes")._replace(replicas=replicas)
+        yield f"R becomes {replicas}", replace(world.spent("changes"), replicas=replicas)
 
 
 def _reader_steps(rules: Rules, world: World) -> Steps:
-    looked_up = world._replace(looked_up=world.holders, untried=world.holders)
+    looked_up = replace(world, looked_up=world.holders, untried=world.holders)
     if world.looked_up is None:
         yield "a reader looks up the holders", looked_up
     elif world.untried:
         at = min(world.untried)
         if not world.nodes[at].has_file:
-            yield f"the reader finds nothing at n{at}", world._replace(untried=world.untried - {at})
+            yield f"the reader finds nothing at n{at}", replace(world, untried=world.untried - {at})
     elif rules.reader == "stale" and rules.looks_up_again and world.holders != world.looked_up:
         yield "the reader looks up the holders again", looked_up
     else:
-        yield "the reader gives up", world._replace(has_read_failed=True)
+        yield "the reader gives up", replace(world, has_read_failed=True)
 
 
 def _steps(rules: Rules, world: World) -> Steps:

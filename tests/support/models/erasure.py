@@ -128,8 +128,8 @@ def _write(world: World, writes) -> World:
                 del rows[table, key]
     # The earliest possible unlinking is the worst case.
     files = frozenset(file for file in world.files if file[1] not in forgotten)
-    return world._replace(
-        rows=frozenset(rows.items()), index=index, forgotten=forgotten, files=files
+    return replace(
+        world, rows=frozenset(rows.items()), index=index, forgotten=forgotten, files=files
     )
 
 
@@ -144,18 +144,18 @@ def _apply(world: World, command) -> World:
     after = _write(world, _decide(world, command))
     old, new = world.blob(_BLOB), after.blob(_BLOB)
     if new is not None and old is None and world.get(EXEMPT_BUCKETS, "bucket"):
-        return after._replace(wrong=EXEMPT)
+        return replace(after, wrong=EXEMPT)
     if new is not None and (old is None or new.scheme != old.scheme):
         if len(set(new.nodes) & set(world.nodes)) < (new.scheme.total if new.scheme else 2):
-            return after._replace(wrong=TOO_FEW)
+            return replace(after, wrong=TOO_FEW)
         if new.scheme not in (None, world.get(PLACEMENT, None).erasure):
-            return after._replace(wrong=OLD_SCHEME)
+            return replace(after, wrong=OLD_SCHEME)
     return after
 
 
 def _send(world: World, command, files=()) -> World:
     written = {(name_of(node), blob) for node, blob in files}
-    return world._replace(in_flight=world.in_flight | {command}, files=world.files | written)
+    return replace(world, in_flight=world.in_flight | {command}, files=world.files | written)
 
 
 def _report(world: World, node, gained=(), lost=()) -> ReportHolders:
@@ -193,45 +193,45 @@ def _disturb(world: World, event: str) -> Iterator[World]:
     """Faults hit the first node, which holds a replica and the first fragment."""
     node = world.nodes[0]
     own = frozenset(file for file in world.files if file[0] == name_of(node))
-    renewed = world._replace(nodes=(f"{name_of(node)}@{'f' * 16}", *world.nodes[1:]))
+    renewed = replace(world, nodes=(f"{name_of(node)}@{'f' * 16}", *world.nodes[1:]))
     match event:
         case "read":
-            yield world._replace(reading=world.blob(_BLOB))
+            yield replace(world, reading=world.blob(_BLOB))
         case "resend":
             yield _send(world, encoded_body())
         case "exempt":
             yield _write(world, [PutRow(EXEMPT_BUCKETS, "bucket", Exemption(world.index))])
         case "abandon" if not world.is_taken(fragment := encoded_body().fragments[0].blob):
-            yield _write(world._replace(forgotten=world.forgotten | {fragment}), [])
+            yield _write(replace(world, forgotten=world.forgotten | {fragment}), [])
         case "delete" if world.blob(_BLOB):
             references = References(world)
             references.release(_BLOB)
             yield _write(world, references.writes())
         case "sweep":
             named = frozenset(file for file in world.files if world.is_taken(file[1]))
-            yield world._replace(watermark=1 << 60, files=named)
+            yield replace(world, watermark=1 << 60, files=named)
         case "rejoin":
             yield renewed
         case "wipe":
-            yield renewed._replace(files=world.files - own, failed=world.failed | own)
+            yield replace(renewed, files=world.files - own, failed=world.failed | own)
         case "lose":
             for file in sorted(own):
-                lost = world._replace(files=world.files - {file}, failed=world.failed | {file})
+                lost = replace(world, files=world.files - {file}, failed=world.failed | {file})
                 yield _send(lost, _report(world, node, lost=(file[1],)))
 
 
 def _steps(instance: Instance, world: World) -> Iterator[tuple[str, World]]:
     record = world.blob(_BLOB)
     for number, event in sorted(world.events) if record or instance.starts_in_flight else ():
-        rest = world._replace(events=world.events - {(number, event)})
+        rest = replace(world, events=world.events - {(number, event)})
         work = _work(instance, rest, number, event) if record else ()
         for after in (*work, *_disturb(rest, event)):
             yield event, after
     for command in sorted(world.in_flight, key=repr):
-        rest = world._replace(in_flight=world.in_flight - {command})
+        rest = replace(world, in_flight=world.in_flight - {command})
         yield f"{type(command).__name__} is applied", _apply(rest, command)
     if world.schemes:
-        rest = world._replace(schemes=world.schemes[1:])
+        rest = replace(world, schemes=world.schemes[1:])
         yield (
             f"the scheme becomes {world.schemes[0]}",
             _apply(rest, SetErasure(scheme=world.schemes[0])),
@@ -239,7 +239,7 @@ def _steps(instance: Instance, world: World) -> Iterator[tuple[str, World]]:
     for node in world.nodes:
         if world.get(DROPPED, (node, _BLOB)):
             clear = ClearDropped(node=node, round=drop_progress(world, node).round, blobs=(_BLOB,))
-            unlinked = world._replace(files=world.files - {(name_of(node), _BLOB)})
+            unlinked = replace(world, files=world.files - {(name_of(node), _BLOB)})
             yield f"{name_of(node)} unlinks its replica", _apply(unlinked, clear)
     seen = world.reading
     if (
@@ -248,9 +248,9 @@ def _steps(instance: Instance, world: World) -> Iterator[tuple[str, World]]:
         and len(_files(seen) & world.files) < (seen.scheme.data if seen.scheme else 1)
     ):
         if instance.looks_up_again and seen != record:
-            yield "the reader looks the blob up again", world._replace(reading=record)
+            yield "the reader looks the blob up again", replace(world, reading=record)
         else:
-            yield "the reader gives up", world._replace(wrong=READ_FAILED)
+            yield "the reader gives up", replace(world, wrong=READ_FAILED)
 
 
 def _violation(world: World) -> str:

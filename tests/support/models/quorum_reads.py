@@ -18,6 +18,7 @@ A gateway answers at any time, also while its core is dead or its node is no mem
 """
 
 from collections.abc import Iterator
+from copy import replace
 from dataclasses import dataclass
 from enum import Enum
 from functools import cache, partial
@@ -145,7 +146,7 @@ def is_enough(
     counted = {one for one in answers if one.epoch == epoch or Guard.SAME_EPOCH in without}
     if Guard.INCARNATIONS in without:
         counted = {
-            one._replace(who=who) for one in counted for who in listed if who[0] == one.who[0]
+            replace(one, who=who) for one in counted for who in listed if who[0] == one.who[0]
         }
     if Guard.MEMBERS_ONLY not in without:
         known = listed | storage if Guard.VOTERS_ONLY in without else listed
@@ -173,19 +174,19 @@ def _collect(rules: Rules, before: State, state: State) -> State:
     waits = Guard.WAIT_FOR_APPLY not in rules.without
     earlier = state.answers + (frozenset(),) * (len(state.committed) - len(state.answers))
     answers = tuple(
-        some | {one._replace(index=0) for one in records if one and (one.index <= at or not waits)}
+        some | {replace(one, index=0) for one in records if one and (one.index <= at or not waits)}
         for at, some in enumerate(earlier)
     )
-    return state._replace(answers=answers)
+    return replace(state, answers=answers)
 
 
 # --- The cores ------------------------------------------------------------------------------------
 def _with_record(state: State, place: int, record: Record | None) -> State:
-    return state._replace(records=(*state.records[:place], record, *state.records[place + 1 :]))
+    return replace(state, records=(*state.records[:place], record, *state.records[place + 1 :]))
 
 
 def _with_unsynced(state: State, place: int, count: int) -> State:
-    return state._replace(unsynced=(*state.unsynced[:place], count, *state.unsynced[place + 1 :]))
+    return replace(state, unsynced=(*state.unsynced[:place], count, *state.unsynced[place + 1 :]))
 
 
 def _record_of(rules: Rules, state: State, place: int) -> Record:
@@ -195,7 +196,7 @@ def _record_of(rules: Rules, state: State, place: int) -> Record:
     record = Record(who_is(state.world, place), len(node.log), is_leader, state.epoch)
     if not rules.by_commit:
         return record
-    return record._replace(index=_read_index(rules, state, place), term=node.term)
+    return replace(record, index=_read_index(rules, state, place), term=node.term)
 
 
 def _read_index(rules: Rules, state: State, place: int) -> int:
@@ -218,7 +219,7 @@ def _publish(rules: Rules, state: State, place: int) -> State:
 
 def _with_follower_log(rules: Rules, state: State, world: World, place: int) -> State:
     """Adopt ``world``, in which the log of ``place`` is durable and may have become shorter."""
-    after, record = _with_unsynced(state._replace(world=world), place, 0), state.records[place]
+    after, record = _with_unsynced(replace(state, world=world), place, 0), state.records[place]
     is_shorter = record is not None and len(world.nodes[place].log) < record.index
     return _publish(rules, after, place) if is_shorter and not rules.by_commit else after
 
@@ -234,7 +235,7 @@ def _commit(rules: Rules, state: State, place: int) -> State:
     if index <= len(committed) or node.log[index - 1].term != node.term:
         return state
     assert node.log[: len(committed)] == committed, "the instance breaks Raft itself"
-    after = state._replace(world=state.world._replace(committed=node.log[:index]))
+    after = replace(state, world=replace(state.world, committed=node.log[:index]))
     publishes = rules.by_commit and Guard.COMMIT_PUBLISHED_FIRST not in rules.without
     return _publish(rules, after, place) if publishes else after
 
@@ -247,7 +248,7 @@ def _sync(rules: Rules, state: State, place: int) -> State:
 
 def _appended(rules: Rules, state: State, world: World, place: int) -> State:
     """Adopt ``world``, in which the leader ``place`` has appended one entry."""
-    after = _with_unsynced(state._replace(world=world), place, state.unsynced[place] + 1)
+    after = _with_unsynced(replace(state, world=world), place, state.unsynced[place] + 1)
     return after if rules.syncs_late else _sync(rules, after, place)
 
 
@@ -279,7 +280,7 @@ def _leading(rules: Rules, state: State, place: int, others: list[int]) -> Itera
     node = world.nodes[place]
     if len(node.log) < rules.entries:
         for label, entry in _proposals(rules, state, place):
-            longer = with_node(world, place, node._replace(log=(*node.log, entry)))
+            longer = with_node(world, place, replace(node, log=(*node.log, entry)))
             yield f"n{place} appends {label}", _appended(rules, state, longer, place)
     if state.unsynced[place]:
         yield f"n{place} syncs", _sync(rules, state, place)
@@ -302,7 +303,7 @@ def _following(rules: Rules, state: State, place: int, others: list[int]) -> Ite
     if term <= rules.terms and len(node.log) < rules.entries:
         for voters in (some for size in range(rules.nodes) for some in combinations(others, size)):
             if (led := elect(rules, world, place, voters, term)) is not None:
-                after = _appended(rules, state, led._replace(led=frozenset()), place)
+                after = _appended(rules, state, replace(led, led=frozenset()), place)
                 yield f"n{place} is elected in term {term} by {voters}", after
     for index in range(1, len(committed) + 1) if rules.snapshots else ():
         if node.log[:index] != (log := committed[:index]):
@@ -316,7 +317,7 @@ def _following(rules: Rules, state: State, place: int, others: list[int]) -> Ite
 # --- Faults ---------------------------------------------------------------------------------------
 def _started(rules: Rules, state: State, world: World, place: int) -> State:
     """Adopt ``world``, in which ``place`` has a new core."""
-    after = _with_unsynced(state._replace(world=world), place, 0)
+    after = _with_unsynced(replace(state, world=world), place, 0)
     if Guard.SAME_MEMORY in rules.without:
         after = _abandon(after, place)
     waits = Guard.BARRIER_AFTER_START not in rules.without
@@ -325,13 +326,13 @@ def _started(rules: Rules, state: State, world: World, place: int) -> State:
 
 def _abandon(state: State, place: int) -> State:
     record = state.records[place]
-    return state if record is None else state._replace(abandoned=state.abandoned | {record})
+    return state if record is None else replace(state, abandoned=state.abandoned | {record})
 
 
 def _restart(rules: Rules, state: State, place: int) -> Iterator[Step]:
     node = state.world.nodes[place]
     durable = node.log[: len(node.log) - state.unsynced[place]]
-    world = with_node(state.world, place, node._replace(log=durable, match=None))
+    world = with_node(state.world, place, replace(node, log=durable, match=None))
     yield f"the core of n{place} restarts", _started(rules, state, world, place)
 
 
@@ -345,12 +346,12 @@ def _rollbacks(state: State, place: int) -> Iterator[World]:
     """Shorten a follower's log. The leader learns of it when the follower connects."""
     node, who = state.world.nodes[place], who_is(state.world, place)
     nodes = tuple(
-        one._replace(match=one.match and frozenset(row for row in one.match if row[0] != who))
+        replace(one, match=one.match and frozenset(row for row in one.match if row[0] != who))
         for one in state.world.nodes
     )
     for index in range(len(node.log)) if node.match is None else ():
         yield with_node(
-            state.world._replace(nodes=nodes), place, node._replace(log=node.log[:index])
+            replace(state.world, nodes=nodes), place, replace(node, log=node.log[:index])
         )
 
 
@@ -361,7 +362,7 @@ def _disk_rollback(rules: Rules, state: State, place: int) -> Iterator[Step]:
 
 def _memory_rollback(rules: Rules, state: State, place: int) -> Iterator[Step]:
     for world in _rollbacks(state, place):
-        after = _publish(rules, state._replace(world=world), place)
+        after = _publish(rules, replace(state, world=world), place)
         yield f"n{place} resumes with old memory and an old disk", after
 
 
@@ -376,7 +377,7 @@ def _recovery(rules: Rules, state: State, place: int) -> Iterator[Step]:
         state.world, place, Node(node.incarnation, term, (*node.log, entry), frozenset())
     )
     # Reads that began earlier belong to the old epoch.
-    after = state._replace(world=world, epoch=1, answers=())
+    after = replace(state, world=world, epoch=1, answers=())
     yield f"n{place} is recovered alone", _sync(rules, after, place)
 
 
@@ -400,7 +401,7 @@ def _node_steps(rules: Rules, state: State, place: int, running: list[int]) -> I
     if rules.by_commit and node.log and node.log[-1].term == node.term:
         yield f"n{place} publishes its term early", _publish(rules, state, place)
     for name in () if state.has_failed else rules.faults:
-        yield from _FAULTS[name](rules, state._replace(has_failed=True), place)
+        yield from _FAULTS[name](rules, replace(state, has_failed=True), place)
 
 
 def _steps(rules: Rules, state: State) -> Iterator[tuple[str, State, str]]:
@@ -427,4 +428,4 @@ def search(rules: Rules, *, seconds_max: float = SEARCH_S_MAX) -> Found:
     world = World(nodes=(Node(term=1, log=log, match=frozenset()), *followers), committed=log)
     empty = State(world=world, records=(), unsynced=(0,) * rules.nodes)
     records = tuple(_record_of(rules, empty, place) for place in range(rules.nodes))
-    return explore(empty._replace(records=records), partial(_steps, rules), None, seconds_max)
+    return explore(replace(empty, records=records), partial(_steps, rules), None, seconds_max)

@@ -140,12 +140,12 @@ def commit_index(rules: Raft, world: World, place: int) -> int:
 
 
 def with_node(world: World, place: int, node: Node) -> World:
-    return world._replace(nodes=(*world.nodes[:place], node, *world.nodes[place + 1 :]))
+    return replace(world, nodes=(*world.nodes[:place], node, *world.nodes[place + 1 :]))
 
 
 def wiped(world: World, place: int) -> Move:
     after = with_node(world, place, Node(world.nodes[place].incarnation + 1))
-    return f"n{place} is wiped", after._replace(wipes_left=world.wipes_left - 1), ""
+    return f"n{place} is wiped", replace(after, wipes_left=world.wipes_left - 1), ""
 
 
 def log_end(log: tuple[Entry, ...]) -> tuple[int, int]:
@@ -165,12 +165,12 @@ def elect(
             return None
         if rules.unknown_refused and other.log and me not in listed_in(rules, other.log):
             return None
-        after = with_node(after, voter, other._replace(term=term, match=None))
+        after = with_node(after, voter, replace(other, term=term, match=None))
         having.add(who_is(world, voter))
     if not _has_majority(rules, voters_in(rules, node.log), having):
         return None
-    leader = node._replace(term=term, log=(*node.log, Entry(term)), match=frozenset())
-    return with_node(after, place, leader)._replace(led=world.led | {(term, me)})
+    leader = replace(node, term=term, log=(*node.log, Entry(term)), match=frozenset())
+    return replace(with_node(after, place, leader), led=world.led | {(term, me)})
 
 
 def replicate(
@@ -188,7 +188,7 @@ def replicate(
     if acknowledged:
         match = dict(node.match)
         match[who_is(world, follower)] = max(len(sent), match.get(who_is(world, follower), 0))
-        after = with_node(after, leader, node._replace(match=frozenset(match.items())))
+        after = with_node(after, leader, replace(node, match=frozenset(match.items())))
     return after
 
 
@@ -199,12 +199,12 @@ def committing(rules: Raft, world: World, place: int) -> tuple[World, str]:
     shorter, longer = sorted((prefix, world.committed), key=len)
     if longer[: len(shorter)] != shorter:
         return world, DIFFER
-    return world._replace(committed=longer), ""
+    return replace(world, committed=longer), ""
 
 
 def appending(rules: Raft, world: World, place: int, entry: Entry) -> tuple[World, str]:
     node = world.nodes[place]
-    return committing(rules, with_node(world, place, node._replace(log=(*node.log, entry))), place)
+    return committing(rules, with_node(world, place, replace(node, log=(*node.log, entry))), place)
 
 
 def elections(

@@ -6,6 +6,7 @@ voter.
 """
 
 from collections.abc import Iterator, Mapping
+from copy import replace
 from dataclasses import dataclass
 from functools import cache, partial
 from itertools import combinations
@@ -135,7 +136,7 @@ def _leading(
     node = world.nodes[place]
     if len(node.log) < rules.entries:
         if world.writes_left:
-            after = world._replace(writes_left=world.writes_left - 1)
+            after = replace(world, writes_left=world.writes_left - 1)
             entry = Entry(node.term, write=world.writes_left)
             yield f"n{place} appends a write", *appending(rules, after, place, entry)
         for listed in {_decide(rules, world, place, peers) for peers in groups} - {None}:
@@ -154,7 +155,7 @@ def _leading(
                     f"n{place} replicates to n{other}{suffix}",
                     *committing(rules, replicated, place),
                 )
-    yield f"n{place} restarts", with_node(world, place, node._replace(match=None)), ""
+    yield f"n{place} restarts", with_node(world, place, replace(node, match=None)), ""
 
 
 def _wipes(rules: Rules, world: World, place: int) -> Iterator[Move]:
@@ -169,7 +170,7 @@ def _makes_progress(rules: Rules, world: World) -> bool:
     ended.
     """
     term = max(node.term for node in world.nodes) + 1
-    calm = world._replace(nodes=tuple(node._replace(match=None) for node in world.nodes))
+    calm = replace(world, nodes=tuple(replace(node, match=None) for node in world.nodes))
     for place in sorted(rules.places, key=lambda p: log_end(world.nodes[p].log), reverse=True):
         others = tuple(other for other in rules.places if other != place)
         for size in range(len(others), -1, -1):
@@ -189,7 +190,7 @@ def _heals(rules: Rules, world: World, place: int, others: tuple[int, ...]) -> b
         if listed is not None:
             node = world.nodes[place]
             entry = Entry(node.term, listed=listed)
-            world = with_node(world, place, node._replace(log=(*node.log, entry)))
+            world = with_node(world, place, replace(node, log=(*node.log, entry)))
     log = world.nodes[place].log
     wanted = {who_is(world, other) for other in rules.places}
     return commit_index(rules, world, place) == len(log) and listed_in(rules, log) == wanted

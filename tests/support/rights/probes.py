@@ -1,5 +1,6 @@
 """Records what each caller can really do, by sending the requests."""
 
+from copy import replace
 from typing import NamedTuple
 
 from tests.support.rights.policies import document
@@ -57,7 +58,7 @@ def observe(site, connections, probes):
     for probe in probes:
         for number, (caller, connection) in enumerate(connections.items()):
             is_new = probe.key in _NEW_KEYS
-            sent = probe._replace(key=f"{probe.key}-{number}") if is_new else probe
+            sent = replace(probe, key=f"{probe.key}-{number}") if is_new else probe
             if connection and _succeeds(connection, sent):
                 allowed[caller].add(probe)
                 if probe.ability in WRITES and not is_new and probe.bucket in restored:

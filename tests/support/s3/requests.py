@@ -1,6 +1,7 @@
 """Builds requests for the tests of ``sos.s3``. botocore signs them, independently of SOS."""
 
 from collections.abc import Mapping, Sequence
+from copy import replace
 from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import urlsplit
@@ -51,7 +52,7 @@ def sent_head(
     lines += [b"%s: %s" % pair for pair in pairs if pair[0].lower() not in FRAMING]
     head = parse_head(parse_wire_head(b"\r\n".join(lines)))
     framing = {n.lower().decode(): v.decode() for n, v in pairs if n.lower() in FRAMING}
-    return head._replace(headers=head.headers | framing)
+    return replace(head, headers=head.headers | framing)
 
 
 def find_target(

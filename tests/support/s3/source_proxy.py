@@ -9,6 +9,7 @@ import time
 import zipfile
 from collections import namedtuple
 from contextlib import closing, contextmanager
+from copy import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl, unquote
 
@@ -27,12 +28,12 @@ def refuse(status, code):
 
 def with_body(answer, body):
     headers = [pair for pair in answer.headers if pair[0].lower() != "content-length"]
-    return answer._replace(headers=[*headers, ("Content-Length", str(len(body)))], body=body)
+    return replace(answer, headers=[*headers, ("Content-Length", str(len(body)))], body=body)
 
 
 def with_headers(answer, changed):
     kept = [pair for pair in answer.headers if pair[0].lower() not in changed]
-    return answer._replace(headers=[*kept, *changed.items()])
+    return replace(answer, headers=[*kept, *changed.items()])
 
 
 def without_entries(answer, prefix):

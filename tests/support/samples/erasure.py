@@ -76,7 +76,7 @@ def writes_of(body):
 
 
 def replacement(old, holder, number=20, **changes):
-    new = old._replace(blob=blob_id(number), holder=holder, **changes)
+    new = replace(old, blob=blob_id(number), holder=holder, **changes)
     return ReplaceFragments(blob=blob_id(1), swaps=(Swap(old=old.blob, new=new),))
 
 

@@ -278,7 +278,7 @@ def lose_locked_version(catalog, lock):
 @pytest.mark.parametrize("is_written_again", [False, True])
 @pytest.mark.parametrize(
     ("lock", "expected"),
-    [(LOCK, LOCK), (LOCK._replace(until_ms=NOW + 1000), ObjectLock(legal_hold=True))],
+    [(LOCK, LOCK), (replace(LOCK, until_ms=NOW + 1000), ObjectLock(legal_hold=True))],
 )
 def test_restored_object_has_its_lock_if_the_locked_version_is_gone(
     catalog, lock, expected, is_written_again

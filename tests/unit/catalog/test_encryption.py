@@ -150,7 +150,7 @@ def test_copy_shares_a_body_only_with_its_data_key(catalog):
     """P7: with any other key, the copy would return ciphertext or fail."""
     put_encrypted(catalog, "secret", 100)
     catalog.put("plain", 100)
-    other = SSE_C._replace(salt=b"o" * 16)
+    other = replace(SSE_C, salt=b"o" * 16)
 
     for source, encryption in ("secret", None), ("secret", other), ("plain", SSE_C):
         command = replace(copy(source, "copy"), encryption=encryption)

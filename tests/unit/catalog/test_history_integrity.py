@@ -79,7 +79,7 @@ def test_audit_names_a_wrong_counter(closed, field, finding):
     def change(transaction):
         row_key, stored = last_row(transaction, keys.BUCKET)
         bucket = records.decode_bucket(row_key, stored)
-        bucket = replace(bucket, history=bucket.history._replace(**{field: 1}))
+        bucket = replace(bucket, history=replace(bucket.history, **{field: 1}))
         transaction.put(row_key, records.seal(row_key, records.encode_bucket(bucket)))
 
     assert finding in "".join(audit_after(closed, change))

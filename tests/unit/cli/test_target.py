@@ -3,6 +3,7 @@
 import json
 import socket
 import threading
+from copy import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import click
@@ -190,7 +191,7 @@ def test_sos_admin_of_the_same_cluster_leaves_the_s3_port_to_the_directory(other
     (tmp_path / IDENTITY_NAME).write_bytes(encode_document({"cluster_id": OTHER}))
     with socket.create_server(("127.0.0.1", 0)) as local:
         address = f"127.0.0.1:{local.getsockname()[1]}"
-        write_addresses(tmp_path, read_addresses(tmp_path)._replace(admin_address=address))
+        write_addresses(tmp_path, replace(read_addresses(tmp_path), admin_address=address))
         variables = {"SOS_DATA": tmp_path, "SOS_ADMIN": f":{port}"}
         shell.run("snapshot delete abc abc", default_port=port, **variables)
     assert any(request.startswith("GET /abc") for request in other.requests)

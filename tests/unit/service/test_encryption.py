@@ -113,7 +113,7 @@ class Gateway:
         self.session = self.services.sessions.internal()
 
     def put(self, body, encryption=SSE_S3):
-        request = PUT._replace(encryption=encryption)
+        request = replace(PUT, encryption=encryption)
         return asyncio.run(self.services.objects.put(self.session, request, body))
 
     def plaintext(self, size, customer_key=None):

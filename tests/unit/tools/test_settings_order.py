@@ -41,7 +41,7 @@ def test_copied_objects_cause_no_events(order):
 def test_restore_encrypts_at_once_and_blocks_customer_keys_after_the_objects():
     early = RESTORE.early_document(BucketSetting.ENCRYPTION, BLOCKING.pack())
 
-    assert BucketEncryption.unpack(early) == BLOCKING._replace(blocks_customer_keys=False)
+    assert BucketEncryption.unpack(early) == replace(BLOCKING, blocks_customer_keys=False)
     assert list(RESTORE.after_objects(RESTRICTED)) == [
         LateStep.BLOCK_CUSTOMER_KEYS,
         LateStep.ENABLE_FEED,

@@ -495,7 +495,7 @@ def test_narrowed_hold_keeps_exactly_the_blobs_of_its_snapshot(bed: Bed) -> None
 def test_narrowed_hold_judges_a_fragment_by_its_parent(bed: Bed) -> None:
     def encode_and_delete(parent: BlobId) -> set[BlobId]:
         fragments = tuple(
-            fragment._replace(blob=blob(applied_index(bed), number))
+            replace(fragment, blob=blob(applied_index(bed), number))
             for number, fragment in enumerate(encoding().fragments, 1)
         )
         bed.catalog.do(replace(encoding(), blob=parent, fragments=fragments))

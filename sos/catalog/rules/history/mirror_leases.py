@@ -68,7 +68,7 @@ def decide_set_lease(view: CatalogView, command: SetMirrorLease, position: Posit
     surplus = [
         snapshot for snapshot in removable(view, bucket, [lease]) if snapshot.number not in needed
     ]
-    changed = others._replace(leases=(*others.leases, renewed))
+    changed = replace(others, leases=(*others.leases, renewed))
     assert len(changed.leases) <= LEASES_MAX
     assert command.lease_s or not needed, "an ended lease keeps no earlier snapshot"
     return Decision(Done(), writes + _store_without(view, bucket, changed, surplus, position))
@@ -83,14 +83,14 @@ def _other_leases(
     """
     others = [other_lease for other_lease in row.leases if other_lease != lease]
     if len(others) < LEASES_MAX:
-        return row._replace(leases=tuple(others))
+        return replace(row, leases=tuple(others))
     ended = next(
         (other_lease for other_lease in others if not leased(view, bucket, [other_lease])), None
     )
     if ended is None:
         return None
     others.remove(ended)
-    return row._replace(leases=tuple(others), forgotten=max(row.forgotten, ended.newest))
+    return replace(row, leases=tuple(others), forgotten=max(row.forgotten, ended.newest))
 
 
 def _renewed(
@@ -189,5 +189,5 @@ def _store_without(
     leases = (
         replace(lease, snapshots=tuple(sorted({*lease.snapshots} - gone))) for lease in row.leases
     )
-    row = row._replace(leases=tuple(leases))
+    row = replace(row, leases=tuple(leases))
     return [*writes, PutBucket(bucket), PutRow(MIRROR_LEASES, bucket.bucket_id, row)]

@@ -126,7 +126,7 @@ def _trim_range(
     image_count = history.image_count
     retained_bytes = history.retained_bytes
     for cursor, span in batch:
-        queued = queued._replace(cursor=cursor)
+        queued = replace(queued, cursor=cursor)
         if _is_in_snapshot(view, bucket_id, span):
             continue
         image = (bucket_id, key_digest(span.key.encode()), span.until)

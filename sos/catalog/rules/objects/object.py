@@ -5,8 +5,8 @@ is checked last.
 """
 
 from collections.abc import Callable
-from typing import NamedTuple
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.limits import OBJECT_BYTES_MAX
@@ -154,7 +154,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
     return Decision(result, change.writes(bytes_of_copy.body_writes))
 
 
-class _BytesOfCopy(NamedTuple):
+class _BytesOfCopy(Struct, frozen=True):
     """The bytes of a copy. Without ``body_writes``, it shares the body of its source."""
 
     blob: BlobId | None

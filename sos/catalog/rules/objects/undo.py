@@ -10,7 +10,7 @@ undone only while it is the last change of the key. Clocks and ETags play no par
 - If one log entry changed the key twice, the id is ambiguous, and the key counts as changed.
 """
 
-from typing import NamedTuple
+from msgspec import Struct
 
 from sos.catalog.rules.history.reads import is_in_window
 from sos.catalog.rules.objects.conditions import key_allows
@@ -22,7 +22,7 @@ from sos.catalog.schema.snapshots.history_tables import IMAGE_LOG, key_digest
 from sos.catalog.schema.transaction import UndoKey
 
 
-class EarlierState(NamedTuple):
+class EarlierState(Struct, frozen=True):
     """What a key held before a change. ``record`` is None if the key had no object."""
 
     record: ObjectRecord | None

@@ -1,7 +1,8 @@
 """Lists the policies that a catalog holds, of every kind. Pure."""
 
 from collections.abc import Iterator
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema import keys, records
@@ -10,7 +11,7 @@ from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES,
 from sos.catalog.schema.tables import Table
 
 
-class StoredPolicy(NamedTuple):
+class StoredPolicy(Struct, frozen=True):
     """A policy in its stored form. An example of ``title`` is "the policy p of the user ann"."""
 
     title: str

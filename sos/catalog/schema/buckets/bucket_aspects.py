@@ -6,7 +6,7 @@ import, fork and mirror follow a declaration, and the comparison reports what th
 
 from collections.abc import Iterable
 from enum import Enum
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import force_setattr
@@ -32,7 +32,7 @@ class Deletion(Enum):
     KEPT = "kept"
 
 
-class Treatment(NamedTuple):
+class Treatment(Struct, frozen=True):
     """What a move does with a piece of state. ``reason`` explains an omission or a limit."""
 
     is_carried: bool

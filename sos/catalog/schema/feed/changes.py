@@ -69,7 +69,7 @@ class EventPosition(NamedTuple):
     ordinal: Annotated[int, Codec(_ordinal)]  # Counts the events of the command from 0.
 
 
-class CurrentVersion(NamedTuple):
+class CurrentVersion(Struct, frozen=True):
     """The version that a GET of a key returns."""
 
     version: VersionNumber | None  # None if the bucket was never versioned.

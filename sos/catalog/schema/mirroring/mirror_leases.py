@@ -1,6 +1,6 @@
 """The leases under which mirrors hold snapshots of their source bucket. Pure."""
 
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec import Struct
 
@@ -26,7 +26,7 @@ class MirrorLease(Struct, frozen=True):
     reached_ms: int = 0
 
 
-class MirrorLeases(NamedTuple):
+class MirrorLeases(Struct, frozen=True):
     """The leases of one bucket."""
 
     leases: tuple[MirrorLease, ...] = ()

@@ -2,6 +2,8 @@
 
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from sos.base.limits import KIB
 from sos.catalog.schema import lives
 from sos.catalog.schema.mirroring.mirrors import MirrorRecord
@@ -27,7 +29,7 @@ class Leftover(NamedTuple):
     staging: str = ""
 
 
-class InheritedDenies(NamedTuple):
+class InheritedDenies(Struct, frozen=True):
     """``Handover.inherited_denies`` of the bucket's last mirror."""
 
     digests: tuple[bytes, ...]

@@ -9,9 +9,9 @@ released nodes do.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from sos.base.packing import pack
 from sos.catalog.schema.fields import refuse
@@ -19,7 +19,7 @@ from sos.catalog.schema.layout import Computed, Layout, decode_versioned
 from sos.shared.since import field_levels
 
 
-class Version(NamedTuple):
+class Version(Struct, frozen=True):
     """One version of a command, and the feature level that a node needs to apply it.
 
     The encoder selects a version if a field that the version added differs from its default, if

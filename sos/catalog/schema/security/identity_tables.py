@@ -1,7 +1,9 @@
 """The tables of identities, and the index that is derived from their records. Pure."""
 
 import hashlib
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+
+from msgspec import Struct
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.schema import keys, lives, records
@@ -61,7 +63,7 @@ PROVIDER_NAMES: Final = b"provider "
 SEAL_NUMBERS: Final = b"seal "
 
 
-class DeletedHolders(NamedTuple):
+class DeletedHolders(Struct, frozen=True):
     """The ``holder_digest`` of an account's last deleted users, roles and keys, oldest first.
 
     From level 21 on, the root account's row also has the ``issuer_digest`` of deleted issuers.

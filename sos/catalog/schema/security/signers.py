@@ -16,7 +16,9 @@ user's writes retry.
 
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.catalog.schema.model import ANONYMOUS, AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.security.identities import IdentityRecord
@@ -51,7 +53,7 @@ def plain_id(signer: AccessKeyId) -> AccessKeyId:
     return AccessKeyId(signer.partition(_REVISION_SEPARATOR)[0].replace(_ESCAPED_SPACE, " "))
 
 
-class IdentitySigner(NamedTuple):
+class IdentitySigner(Struct, frozen=True):
     """The state of the catalog that authorized a request by a managed key or a session."""
 
     access_key: AccessKeyId

@@ -81,7 +81,7 @@ class LastTags(NamedTuple):
     tags: Tags
 
 
-class TrimRange(NamedTuple):
+class TrimRange(Struct, frozen=True):
     """The before-images after ``start`` and through ``end``, which may no longer be needed."""
 
     start: int
@@ -89,7 +89,7 @@ class TrimRange(NamedTuple):
     cursor: bytes = b""
 
 
-class HistoryOwner(NamedTuple):
+class HistoryOwner(Struct, frozen=True):
     """A bucket that has history rows. It may have been deleted since."""
 
     bucket_id: int

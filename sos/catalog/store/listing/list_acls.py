@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec import Struct
+
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import (
     BucketRecord,
@@ -19,7 +21,7 @@ from sos.catalog.store.listing.list_uploads import list_uploads
 from sos.catalog.store.reading.seek import rows_of
 
 
-class AclPosition(NamedTuple):
+class AclPosition(Struct, frozen=True):
     """The last version that a scan has examined. ``version_row`` is empty for a current one."""
 
     key: bytes = b""

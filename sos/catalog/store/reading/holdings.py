@@ -3,7 +3,7 @@
 The inventory reads every blob row, so this module decodes only a few fields and builds no records.
 """
 
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal
 
 from msgspec import DecodeError, Raw, Struct
 from msgspec.msgpack import Decoder
@@ -14,7 +14,7 @@ from sos.catalog.schema.records import decode_blob, unseal
 from sos.catalog.store.reading.views import View
 
 
-class Holdings(NamedTuple):
+class Holdings(Struct, frozen=True):
     """What the blob rows up to the id ``through`` say about one node."""
 
     held: set[BlobId]

@@ -7,7 +7,9 @@ None if the bucket has none.
 
 import json
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+
+from msgspec import Struct
 
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.buckets import acl
@@ -31,7 +33,7 @@ _PREFIX_BYTES_MAX: Final = 1024
 _Json = dict[str, Any]
 
 
-class PublicAccess(NamedTuple):
+class PublicAccess(Struct, frozen=True):
     """The grants to everyone that a bucket's public access block leaves in effect."""
 
     grants: tuple[str, ...]  # Their names. Empty for a private bucket.

@@ -7,7 +7,10 @@ it was computed from, so it never overwrites a concurrent change.
 import hashlib
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.base.errors import Conflict
 from sos.base.timing.slowdown import Slowdown
@@ -20,7 +23,7 @@ from sos.service.catalog_access.session import conflict_attempts
 IF_ACCESS_HEADER: Final = "x-sos-if-access"
 
 
-class Access(NamedTuple):
+class Access(Struct, frozen=True):
     policy: bytes | None
     block: PublicAccessBlock
 
@@ -51,7 +54,7 @@ async def make_public(settings: AccessSettings, prefix: str, refusal: type[Excep
 
     def undone(access: Access) -> Access:
         is_lifted = access.block == public_read.allowing_public_policy(before.block)
-        return access._replace(block=before.block) if is_lifted else access
+        return replace(access, block=before.block) if is_lifted else access
 
     try:
         await _change(settings, opened, is_block_first=True)

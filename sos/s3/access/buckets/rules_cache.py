@@ -1,7 +1,10 @@
 """A cache of the parsed access settings of buckets."""
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import AccountId, BucketRecord, BucketSetting
@@ -16,7 +19,7 @@ from sos.s3.protection.mirrors import MirrorProtection, source_drops_leading_sla
 _RULES_MAX: Final = 1024  # the number of buckets in the cache
 
 
-class _Source(NamedTuple):
+class _Source(Struct, frozen=True):
     """What a mirror's record says about leading slashes, as of a position in the log."""
 
     position: tuple[int, int]
@@ -79,8 +82,9 @@ def read_rules(view: View, bucket: BucketRecord) -> BucketRules:
     rules = rules_in(stored, bucket.name, policy)
     # Only a mirror can both drop leading slashes and have a Deny on keys with such a slash.
     if drops_slash and rules.policy and rules.policy.has_slash_denies:
-        rules = rules._replace(policy=rules.policy.slashless())
-    return rules._replace(
+        rules = replace(rules, policy=rules.policy.slashless())
+    return replace(
+        rules,
         owner=bucket.owner,
         drops_leading_slash=drops_slash,
         access_epoch=bucket.access_epoch,

@@ -8,8 +8,9 @@ does not undo a restriction that was added since, even after the object is delet
 """
 
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from sos.catalog.store.reading.views import View
 
 
-class PastKeys(NamedTuple):
+class PastKeys(Struct, frozen=True):
     """The keys whose past a request can reveal: one key, or all keys under a prefix."""
 
     name: str

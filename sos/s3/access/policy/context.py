@@ -5,7 +5,9 @@ keys for Amazon S3".
 """
 
 from collections.abc import Container, Iterable, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.commands import DeleteEntry
@@ -86,7 +88,7 @@ ENCRYPTION_CONTEXTS: Final[tuple[Mapping[str, str], ...]] = (
 _ACTIONS_WITH_TAG_KEYS: Final = ("s3:getobject", "s3:putobjectacl", "s3:putobjectversionacl")
 
 
-class Sender(NamedTuple):
+class Sender(Struct, frozen=True):
     """What the condition keys say about a connection. The fields are those of ``Client``."""
 
     address: str

@@ -46,7 +46,7 @@ class Effect(Enum):
     DENY = "Deny"
 
 
-class PolicyRequest(NamedTuple):
+class PolicyRequest(Struct, frozen=True):
     """The request that a policy is evaluated against."""
 
     names: frozenset[str]  # the ids of the principal's account; none if it is anonymous
@@ -126,8 +126,8 @@ class Statement(Struct, frozen=True, kw_only=True):
     def applies(self, request: PolicyRequest) -> bool:
         """Whether the principal, resource and all conditions match. ``covers`` tests the action."""
         if request.restricting:
-            without = request._replace(restricting=None)
-            both = (without, without._replace(context={**request.context, **request.restricting}))
+            without = replace(request, restricting=None)
+            both = (without, replace(without, context={**request.context, **request.restricting}))
             results = map(self.applies, both)
             return any(results) if self.effect is Effect.DENY else all(results)
         if self._names(request) is self.is_not_principals:

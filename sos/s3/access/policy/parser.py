@@ -12,7 +12,9 @@ Sources: S3 API: PutBucketPolicy; IAM User Guide, policy grammar.
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
+
+from msgspec import Struct
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS, EXPLICIT_ACTIONS
 from sos.base.names.leading_slash import merge_slashes, names_slash_key
@@ -89,7 +91,7 @@ _S3_SCOPE: Final = Pattern(S3_SCOPE)
 _WILDCARD_ACTIONS: Final = IDENTITY_ACTIONS.difference(FULL_NAME_ACTIONS)
 
 
-class _Grammar(NamedTuple):
+class _Grammar(Struct, frozen=True):
     """What the statements of one policy may contain."""
 
     kind: PolicyKind

@@ -140,7 +140,7 @@ class EffectCheck:
         if decision.is_explicit_deny or not is_foreign:
             return decision.reason
         open_block = rules.block._replace(restrict=False, ignore_acls=False)
-        if self._decide(principal, right, rules._replace(block=open_block)).is_allowed:
+        if self._decide(principal, right, replace(rules, block=open_block)).is_allowed:
             return "the bucket's public access block suspends the policy or ACL that grants it"
         if self._decide(replace(principal, policies=None, narrowing=()), right, rules).is_allowed:
             return decision.reason  # The owner has granted it, so the obstacle is in this account.

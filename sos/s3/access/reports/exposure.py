@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import NOBODY, AccountId, BucketSetting, ObjectRecord
@@ -94,7 +95,7 @@ class ObjectAcls(Struct):
 
 def _public_grants(rules: BucketRules, record: ObjectRecord) -> list[tuple[Principal, str]]:
     """Return what the version's ACL or its owner allows to everyone, unless a policy denies it."""
-    only_acls = rules._replace(policy=None, acl="")
+    only_acls = replace(rules, policy=None, acl="")
     return [
         (principal, action)
         for principal in (_ANONYMOUS, _ANY_ACCOUNT)
@@ -120,7 +121,7 @@ def exposure_of_settings(protection: BucketProtection) -> Exposure:
     stored = protection.documents.get
     name = protection.bucket
     rules = rules_in(stored, name, stored(BucketSetting.POLICY))
-    rules = rules._replace(drops_leading_slash=stored(BucketSetting.LEADING_SLASH) is not None)
+    rules = replace(rules, drops_leading_slash=stored(BucketSetting.LEADING_SLASH) is not None)
     return exposure_of(rules, public_access(stored, name), ObjectAcls(), {})
 
 

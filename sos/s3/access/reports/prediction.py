@@ -193,7 +193,7 @@ def predict(
         # Dropping a condition must not make the policy count as public.
         block = rules.block._replace(restrict=rules.is_policy_restricted)
         policy = _resolved_policy(action, context, below, is_best_case, rules.policy)
-        rules = rules._replace(policy=policy, block=block)
+        rules = replace(rules, policy=policy, block=block)
     return decide_s3(principal, rules, Permission(action, target.bucket, key), context, record)
 
 

@@ -6,6 +6,8 @@ from collections import defaultdict
 from itertools import filterfalse
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import CONNECTION_KEYS
 from sos.s3.access.policy.model import ARN_PREFIX, Effect, Policy, Statement
@@ -51,7 +53,7 @@ def index_entry(rules: BucketRules) -> IndexEntry:
         else:
             audience |= statement.principals
     nameless = (
-        rules._replace(name="", policy=None, access_epoch=0),
+        replace(rules, name="", policy=None, access_epoch=0),
         [_without_name(statement, rules.name) for statement in statements],
     )
     fingerprint = hashlib.sha256(repr(nameless).encode()).digest()
@@ -65,14 +67,14 @@ def without_public_reads(rules: BucketRules) -> BucketRules | None:
     """
     private = rules
     if rules.acl == "public-read" and rules.has_acls and not rules.block.ignore_acls:
-        private = private._replace(acl="")
+        private = replace(private, acl="")
     if policy := rules.policy:
         has_exemptions = any(statement.is_not_principals for statement in policy.statements)
         if has_exemptions or not policy.condition_keys.issubset(CONNECTION_KEYS):
             return None
         kept = tuple(filterfalse(_is_public_read, policy.statements))
         if len(kept) < len(policy.statements) and not rules.block.restrict:
-            private = private._replace(policy=Policy(name=policy.name, statements=kept))
+            private = replace(private, policy=Policy(name=policy.name, statements=kept))
     return None if private is rules else private
 
 

@@ -6,7 +6,9 @@ Several streams receive while threads seal and write earlier packs.
 import asyncio
 from collections.abc import Callable, Iterator, Set
 from contextlib import aclosing
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.concurrency import for_each
 from sos.base.limits import MIB
@@ -27,7 +29,7 @@ _REQUEST_BODIES_MAX: Final = 4096
 _REQUEST_BYTES: Final = 64 * MIB
 
 
-class _Request(NamedTuple):
+class _Request(Struct, frozen=True):
     sizes: dict[BlobId, int]
     stored: Set[int]  # The numbers of the pieces to skip, if the request resumes one body.
 

@@ -11,6 +11,8 @@ import sqlite3
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple, Self
 
+from msgspec import Struct
+
 from sos.catalog.schema.model import BlobId
 from sos.tools.movers.backup.errors import BackupError, DamagedFile
 from sos.tools.movers.backup.packs import (
@@ -72,7 +74,7 @@ class Location(NamedTuple):
         return self.number * PIECE_BYTES
 
 
-class Pack(NamedTuple):
+class Pack(Struct, frozen=True):
     """A pack that exists. It is suspect if it is damaged, condemned or of the wrong size."""
 
     name: str

@@ -4,7 +4,9 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.concurrency import batches, for_each
 from sos.base.limits import MIB
@@ -22,7 +24,7 @@ _GAP_BYTES_MAX: Final = 256 * 1024  # Reading this much is cheaper than another 
 _READS_MAX: Final = 4
 
 
-class Unreadable(NamedTuple):
+class Unreadable(Struct, frozen=True):
     """The destination cannot supply the rest of a body. Discard its earlier pieces."""
 
     blob: BlobId

@@ -8,7 +8,9 @@ import re
 from collections.abc import Container, Iterator
 from contextlib import nullcontext
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.base.errors import SosError
 from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME
@@ -60,7 +62,7 @@ _FOLDER: Final = "/d"
 _SPECIAL: Final = "/s"
 
 
-class KeyFiles(NamedTuple):
+class KeyFiles(Struct, frozen=True):
     """The files of one key, with the versions that this drive lists for it."""
 
     bucket: str
@@ -70,20 +72,20 @@ class KeyFiles(NamedTuple):
     parts: tuple[str, ...] = ()  # The part files of those versions, which need not exist.
 
 
-class SystemFile(NamedTuple):
+class SystemFile(Struct, frozen=True):
     """A file with MinIO's settings, identities or bookkeeping."""
 
     path: str
 
 
-class Foreign(NamedTuple):
+class Foreign(Struct, frozen=True):
     """A file or a whole folder that MinIO ignores."""
 
     path: str
     what: str
 
 
-class Folder(NamedTuple):
+class Folder(Struct, frozen=True):
     """A folder. The walk yields it after everything that it contains."""
 
     path: str
@@ -132,7 +134,7 @@ def _walk(drive: Path, top: str, plain: FolderTree | None) -> Iterator[Item]:
                 yield item
 
 
-class _Subfolder(NamedTuple):
+class _Subfolder(Struct, frozen=True):
     path: str
     parent_parts: frozenset[str]  # The part files of the key in the parent folder.
 

@@ -115,7 +115,7 @@ class BucketImport:
                 description = await withhold_kms_readers(
                     source, protection.description, inventory, job.kms_key, options, self._report
                 )
-                protection = protection._replace(description=description)
+                protection = replace(protection, description=description)
             review = self._review(source, protection, inventory)
             if before and (obstacle := await review.find_obstacle(before)):
                 verb = "would be" if options.dry_run else "was"
@@ -195,7 +195,7 @@ class BucketImport:
         )
         if isinstance(source, S3Bucket) and not options.allow_more_open:
             description = await withhold_unserved(source, protection.description, options, report)
-            protection = protection._replace(description=description)
+            protection = replace(protection, description=description)
         return source, protection
 
     async def _compares_tags(self, original: BucketProtection, *, exists: bool) -> bool:

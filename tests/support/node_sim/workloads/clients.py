@@ -320,7 +320,7 @@ class Clients:
         if isinstance(result, Stored) and result.etag != op.value:
             self._cluster.watch.fail("P5", f"{op.key} is stored as {result.etag}, not {op.value}")
         if isinstance(result, Stored) and result.version is not None:
-            self._versions.append((target._replace(version=result.version), result.etag))
+            self._versions.append((replace(target, version=result.version), result.etag))
         return written(op, result)
 
     async def _read_old_version(self, cases: Services) -> None:
@@ -352,7 +352,7 @@ class Clients:
             cases.sessions.internal(),
             CopyRequest(
                 target=target,
-                source=target._replace(key=op.source),
+                source=replace(target, key=op.source),
                 headers=None,
                 encryption=self._encryption(),
             ),

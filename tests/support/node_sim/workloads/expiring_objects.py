@@ -5,6 +5,7 @@ without the product's rules.
 """
 
 import asyncio
+from copy import replace
 from itertools import count
 from math import inf
 from random import Random
@@ -155,14 +156,14 @@ class ExpiringObjects:
         item = _Item("object", target.key, stored.etag)
         self._due_ms[item] = _due_ms(stored.modified_ms, sample.days)
         if self._cluster.configuration.versioning:  # Its expiration only adds a delete marker.
-            self._due_ms[item._replace(kind="version")] = inf
+            self._due_ms[replace(item, kind="version")] = inf
         self._replaceable.append((sample, item))
         return stored.modified_ms
 
     async def _replace(self, cases: Services, sample: _Sample, old: _Item) -> None:
         """Overwrite an object. The key's age starts again, and so does the old version's."""
         self._replaceable.remove((sample, old))
-        version = old._replace(kind="version")
+        version = replace(old, kind="version")
         del self._due_ms[old]
         is_versioned = self._due_ms.pop(version, None) is not None
         since_ms = await self._put(cases, sample, old.key)

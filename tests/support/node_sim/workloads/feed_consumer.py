@@ -1,5 +1,6 @@
 """A simulated consumer whose replay of the change feed must equal the bucket (P25)."""
 
+from copy import replace
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -51,7 +52,7 @@ class FeedConsumer:
             objects = {one.key: (one.etag, one.size_bytes) for one in listed}
             page = read_changes(view, bucket, after, limit=limit)
             if bucket.switch is not None:  # The feed waits for the end of a rollback.
-                switch = bucket.switch._replace(prefix="")
+                switch = replace(bucket.switch, prefix="")
                 listed = view.list_keys(bucket.bucket_id, limit=100_000, switch=switch).objects
                 return page, {one.key: (one.etag, one.size_bytes) for one in listed}, None
             return page, objects, bucket.object_count + bucket.version_count

@@ -6,6 +6,7 @@ import http.client
 import json
 import os
 from contextlib import closing
+from copy import replace
 from typing import NamedTuple
 
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
@@ -46,7 +47,7 @@ def signed_request(node, route, document, secret=ROOT_SECRET_KEY, access_key=Non
     if reply.status != 200:
         return reply
     cipher = ChaCha20Poly1305(_key(secret, "answer", text.encode()))
-    return reply._replace(body=cipher.decrypt(_CIPHER_NONCE, reply.body, None))
+    return replace(reply, body=cipher.decrypt(_CIPHER_NONCE, reply.body, None))
 
 
 def sealed(text):

@@ -125,10 +125,10 @@ def test_body_is_refused_if_a_holder_does_not_stay(catalog, first):
 
 WRONG_FRAGMENTS = {
     "no parity": (FIRST, SECOND),
-    "short": (FIRST._replace(size_bytes=FIRST.size_bytes - 1), SECOND, THIRD),
-    "together": (FIRST, SECOND, THIRD._replace(holder=A)),
-    "same id": (FIRST, SECOND, THIRD._replace(blob=FIRST.blob)),
-    "id of the body": (FIRST, SECOND, THIRD._replace(blob=BODY.blob)),
+    "short": (replace(FIRST, size_bytes=FIRST.size_bytes - 1), SECOND, THIRD),
+    "together": (FIRST, SECOND, replace(THIRD, holder=A)),
+    "same id": (FIRST, SECOND, replace(THIRD, blob=FIRST.blob)),
+    "id of the body": (FIRST, SECOND, replace(THIRD, blob=BODY.blob)),
 }
 
 

@@ -135,8 +135,8 @@ def test_row_bytes_are_pinned(encoded):
         encoding(first=1),
         encoding(NODES, scheme=Scheme(2, 2)),
         replace(encoding(), blob=blob_id(2)),
-        replace(encoding(), fragments=(FIRST._replace(size_bytes=1), SECOND, THIRD)),
-        replace(encoding(), fragments=(FIRST._replace(blob=THIRD.blob), SECOND, THIRD)),
+        replace(encoding(), fragments=(replace(FIRST, size_bytes=1), SECOND, THIRD)),
+        replace(encoding(), fragments=(replace(FIRST, blob=THIRD.blob), SECOND, THIRD)),
     ],
 )
 def test_unsafe_encoding_changes_nothing(catalog, command):

@@ -1,6 +1,7 @@
 """Identity, session and trust policies, by the IAM User Guide's policy evaluation logic."""
 
 import json
+from copy import replace
 
 import pytest
 
@@ -123,7 +124,7 @@ def test_variables_are_literal_text_in_resources_and_conditions(pattern, inside,
         tags={"team": "a*?", "nested": "${aws:username}${*}"}.items(),
     )
     for key in filter(None, (inside, outside)):
-        assert may(ann, rules(), GET._replace(key=key), {}) is (key == inside)
+        assert may(ann, rules(), replace(GET, key=key), {}) is (key == inside)
         assert may_list_key(ann, rules(), key, {}) is (key == inside)
 
 
@@ -195,7 +196,7 @@ def test_lakehouse_session_is_confined_to_its_table():
         kind=PolicyKind.SESSION,
     )
     for key, is_inside in (("w/t*?$/data", True), ("w/tab$/data", False)):
-        assert may(HOME.narrowed(policy), rules(), GET._replace(key=key), {}) is is_inside
+        assert may(HOME.narrowed(policy), rules(), replace(GET, key=key), {}) is is_inside
         assert may_list_key(HOME.narrowed(policy), rules(), key, {}) is is_inside
     assert not may(HOME.narrowed(parsed(deny("*"))), rules(), GET, {})
     assert not may(HOME.narrowed(parsed(allow("kms:*"))), rules(), GET, {})
@@ -357,5 +358,5 @@ def test_claims_decide_a_web_identity(claims, unmet):
 def test_session_keeps_claims_for_variables():
     kept = context_of_web_session("http://127.0.0.1:81", {"sub": "7", "email": "a@b"}, "sos")
     ann = user(allow("s3:*", S3 + "buk/${127.0.0.1:81:sub}/${jwt:email}")).with_context(kept)
-    assert may(ann, rules(), GET._replace(key="7/a@b"), {})
+    assert may(ann, rules(), replace(GET, key="7/a@b"), {})
     assert not ann.needs_request_context

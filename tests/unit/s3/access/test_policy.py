@@ -160,7 +160,7 @@ LIST, SET_POLICY = Permission("s3:listbucket", "buk"), Permission("s3:putbucketp
 RULES = BucketRules(
     name="buk", owner=ROOT, policy=None, ownership=Ownership.ENFORCED, block=BLOCKED, acl=""
 )
-WITH_ACLS = RULES._replace(ownership=Ownership.WRITER, block=OPEN)
+WITH_ACLS = replace(RULES, ownership=Ownership.WRITER, block=OPEN)
 
 
 def allowed(rules: BucketRules, *permissions: Permission, record: Any = None) -> dict[str, str]:
@@ -194,7 +194,7 @@ def test_a_policy_denies_the_owner_everything_but_the_policy() -> None:
     policy = parse_bucket_policy(
         policy_of({"Effect": "Deny", **everything}, {"Effect": "Allow", **everything}), "buk"
     )
-    rules = RULES._replace(policy=policy, block=OPEN)
+    rules = replace(RULES, policy=policy, block=OPEN)
     assert allowed(rules, GET, SET_POLICY) == {"owner": "01", "alice": "00", "nobody": "00"}
 
 
@@ -207,15 +207,15 @@ def test_a_policy_grants_to_an_account_by_each_of_its_names() -> None:
         {"AWS": f"arn:aws:iam::{number}:root"},
     ):
         policy = parse_bucket_policy(changed(Principal=principal), "buk")
-        rules = RULES._replace(policy=policy)
+        rules = replace(RULES, policy=policy)
         assert allowed(rules, GET, PUT) == {"owner": "11", "alice": "10", "nobody": "00"}
 
 
 def test_restricted_bucket_ignores_a_public_policy() -> None:
     """With RestrictPublicBuckets, a public policy grants nothing to other accounts."""
-    rules = RULES._replace(policy=parse_bucket_policy(policy_of(STATEMENT), "buk"))
+    rules = replace(RULES, policy=parse_bucket_policy(policy_of(STATEMENT), "buk"))
     assert allowed(rules, GET) == {"owner": "1", "alice": "0", "nobody": "0"}
-    assert allowed(rules._replace(block=OPEN), GET) == {"owner": "1", "alice": "1", "nobody": "1"}
+    assert allowed(replace(rules, block=OPEN), GET) == {"owner": "1", "alice": "1", "nobody": "1"}
 
 
 @pytest.mark.parametrize(
@@ -230,10 +230,10 @@ def test_restricted_bucket_ignores_a_public_policy() -> None:
 def test_acls_of_buckets(acl: str, alice: str, nobody: str) -> None:
     """READ allows listing and WRITE allows puts. Neither allows reading an object."""
     expected = {"owner": "111", "alice": alice, "nobody": nobody}
-    assert allowed(WITH_ACLS._replace(acl=acl), GET, PUT, LIST) == expected
+    assert allowed(replace(WITH_ACLS, acl=acl), GET, PUT, LIST) == expected
     ignored = PublicAccessBlock(False, True, False, False)
-    for rules in (WITH_ACLS._replace(block=ignored), RULES):
-        assert allowed(rules._replace(acl=acl), PUT, LIST)["nobody"] == "00"
+    for rules in (replace(WITH_ACLS, block=ignored), RULES):
+        assert allowed(replace(rules, acl=acl), PUT, LIST)["nobody"] == "00"
 
 
 def test_acls_of_objects() -> None:
@@ -263,7 +263,7 @@ def test_policy_does_not_grant_other_accounts_objects() -> None:
     open_policy = parse_bucket_policy(policy_of(STATEMENT), "buk")
     closed = parse_bucket_policy(policy_of(STATEMENT | {"Effect": "Deny"}), "buk")
     read = {
-        name: allowed(WITH_ACLS._replace(policy=policy), GET, record=theirs)
+        name: allowed(replace(WITH_ACLS, policy=policy), GET, record=theirs)
         for name, policy in (("open", open_policy), ("closed", closed))
     }
     assert read["open"] == {"owner": "0", "alice": "1", "nobody": "0"}
@@ -280,8 +280,8 @@ def test_policy_does_not_grant_other_accounts_objects() -> None:
         (WITH_ACLS, ROOT, "public-read", "public-read"),
         (WITH_ACLS, ALICE, "", "private"),
         (WITH_ACLS, ALICE, "bucket-owner-full-control", "bucket-owner-full-control"),
-        (WITH_ACLS._replace(ownership=Ownership.PREFERRED), ALICE, "bucket-owner-full-control", ""),
-        (WITH_ACLS._replace(block=BLOCKED), ROOT, "public-read", "AccessDenied"),
+        (replace(WITH_ACLS, ownership=Ownership.PREFERRED), ALICE, "bucket-owner-full-control", ""),
+        (replace(WITH_ACLS, block=BLOCKED), ROOT, "public-read", "AccessDenied"),
     ],
 )
 def test_stored_acl_of_a_new_object(

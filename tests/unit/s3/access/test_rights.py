@@ -1,5 +1,6 @@
 """A summary of rights skips and groups buckets without changing its result."""
 
+from copy import replace
 from unittest.mock import patch
 
 import pytest
@@ -28,7 +29,7 @@ GET = "s3:GetObject"
 def bucket(name, effect=allow, *, path="/*", ann="id-ann", owner=HOME, **elements):
     statement = effect(GET, S3 + name + path, **(elements or {"Principal": "*"}))
     policy = parse_bucket_policy(with_bindings(document(statement), {ANN: ann}), name)
-    return rules(owner=owner)._replace(name=name, policy=policy)
+    return replace(rules(owner=owner), name=name, policy=policy)
 
 
 def summarize(principal, entries):
@@ -68,7 +69,7 @@ def test_result_equals_that_of_evaluating_each_bucket(effect, path):
 def test_number_of_decisions_does_not_grow_with_similar_buckets(path):
     def decisions(count):
         # Each change of a policy gives its bucket an epoch that no other bucket has.
-        similar = [bucket(f"web-{number}")._replace(access_epoch=number) for number in range(count)]
+        similar = [replace(bucket(f"web-{number}"), access_epoch=number) for number in range(count)]
         entries = map(index_entry, similar)
         with patch.object(rights, "predict", wraps=rights.predict) as predict:
             lines = summarize(user(allow("s3:PutObject", S3 + path)), entries)
@@ -88,7 +89,7 @@ def test_only_reads_that_everyone_has_count_as_public():
     public = {row.name for row in BUCKETS[:-1] if index_entry(row).private}
     assert public == {"ann", "logs", "logs-a", "logs-b", "web", "folder", "foreign"}
     web = bucket("web")
-    assert not index_entry(web._replace(block=web.block._replace(restrict=True))).private
+    assert not index_entry(replace(web, block=replace(web.block, restrict=True))).private
 
 
 def words(principal, bucket_rules):
@@ -181,4 +182,4 @@ def test_acl_lets_another_account_write_only_partly():
 
 def test_void_folder_does_not_hide_a_listing():
     principal = user(allow(GET, S3 + "buk//a/*"), listing("/a/*"), listing("b/*"))
-    assert words(principal, rules()._replace(drops_leading_slash=True)) == "list (partly)"
+    assert words(principal, replace(rules(), drops_leading_slash=True)) == "list (partly)"

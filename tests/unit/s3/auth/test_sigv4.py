@@ -1,6 +1,7 @@
 """Tests SigV4 verification against botocore's signer."""
 
 import hashlib
+from copy import replace
 from typing import Any
 
 import pytest
@@ -51,7 +52,7 @@ def change(head: RequestHead, **headers: str | None) -> RequestHead:
             new.pop(name.replace("_", "-"), None)
         else:
             new[name.replace("_", "-")] = value
-    return head._replace(headers=new)
+    return replace(head, headers=new)
 
 
 ODD_PATHS = [
@@ -265,10 +266,10 @@ def test_date_header_stands_in_for_x_amz_date() -> None:
 @pytest.mark.parametrize(
     "tamper",
     [
-        lambda head: head._replace(method="DELETE"),
-        lambda head: head._replace(path="/b/other"),
+        lambda head: replace(head, method="DELETE"),
+        lambda head: replace(head, path="/b/other"),
         lambda head: change(head, host="elsewhere"),
-        lambda head: head._replace(query=(*head.query, ("acl", ""))),
+        lambda head: replace(head, query=(*head.query, ("acl", ""))),
         lambda head: change(head, content_type="text/html"),
     ],
 )
@@ -294,7 +295,7 @@ def test_wrong_or_empty_secret() -> None:
 def test_no_error_carries_the_secret() -> None:
     """The secret appears neither in an error's fields nor in its text."""
     head = sign("GET", f"{URL}/b")
-    error = refusal(authenticate, head._replace(path="/c"))
+    error = refusal(authenticate, replace(head, path="/c"))
     assert SECRET_KEY not in repr(error.fields) + str(error)
 
 
@@ -389,7 +390,7 @@ def with_parameter(name: str, value: str | None) -> RequestHead:
     query = tuple((n, v if n != name or value is None else value) for n, v in head.query)
     if value is None:
         query = tuple(pair for pair in query if pair[0] != name)
-    return head._replace(query=query, params=dict(query))
+    return replace(head, query=query, params=dict(query))
 
 
 HEADER_FAILURES: list[tuple[str, Any, int, str]] = [

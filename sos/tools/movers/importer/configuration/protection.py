@@ -1,7 +1,8 @@
 """Describes the protection of a source's bucket, from S3's documents and from what SOS adds."""
 
-from typing import Final, NamedTuple
+from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from sos.base.errors import SosError
@@ -27,7 +28,7 @@ from sos.tools.transfer.s3_replies import S3Refused
 _IN_MIRROR: Final = "Not copied: the source is a mirror, which shows this only after a promotion."
 
 
-class SourceProtection(NamedTuple):
+class SourceProtection(Struct, frozen=True):
     description: BucketProtection
     lacks_deny: bool  # Whether the source's policy may have a Deny that the description lacks.
 

@@ -7,7 +7,9 @@ that a later run copies.
 import json
 import os
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.admin.client import AdminRefused
 from sos.admin.messages import JsonObject
@@ -27,7 +29,7 @@ from sos.tools.movers.importer.report import Report, Sample
 _COMPARE: Final = "CompareMinioKey"
 
 
-class Key(NamedTuple):
+class Key(Struct, frozen=True):
     """An access key in SOS. ``user`` is "" if the key acts for its account."""
 
     name: str

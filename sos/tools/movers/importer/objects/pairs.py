@@ -2,7 +2,9 @@
 
 import sqlite3
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from sos.service.ingest.messages import ListedVersion, decode
 from sos.tools.movers.importer.sources.listing import SourceVersion
@@ -39,7 +41,7 @@ _ONLY_IN_TARGET: Final = (
 )
 
 
-class Pair(NamedTuple):
+class Pair(Struct, frozen=True):
     """A version of the source, and the corresponding version in the cluster, if there is one."""
 
     version: SourceVersion

@@ -9,6 +9,8 @@ from itertools import groupby
 from typing import Final, NamedTuple
 from urllib.parse import unquote_plus
 
+from msgspec import Struct
+
 from sos.s3.protocol.version_ids import NULL_ID
 from sos.shared.dates import parse_iso_ms
 from sos.shared.origins import origin_of
@@ -57,14 +59,14 @@ class SourceVersion(NamedTuple):
         return origin_of(self.version_id, self.etag, self.size_bytes, self.modified_ms)
 
 
-class SourceBuckets(NamedTuple):
+class SourceBuckets(Struct, frozen=True):
     """The owner of the source's keys, and the creation time of each of its buckets."""
 
     owner_id: str
     created_ms: Mapping[str, int | None]
 
 
-class Unlisted(NamedTuple):
+class Unlisted(Struct, frozen=True):
     """A key or folder whose versions cannot be listed, with the cause and the remedy."""
 
     key: str

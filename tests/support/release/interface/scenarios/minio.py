@@ -3,6 +3,7 @@
 import json
 import os
 from contextlib import contextmanager
+from copy import replace
 
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -115,7 +116,7 @@ def _call(admin, call, form, document):
     reply = _send(admin.node, method, MINIO_PREFIX + target, body)
     assert reply.status in (200, 204), (call, reply)
     if reply.body and form == ENCRYPTED:
-        reply = reply._replace(body=decrypt(reply.body, ROOT_SECRET_KEY))
+        reply = replace(reply, body=decrypt(reply.body, ROOT_SECRET_KEY))
     admin.observer.record_reply(f"{method} {MINIO_PREFIX}{target.partition('?')[0]}", form, reply)
 
 
