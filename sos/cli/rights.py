@@ -1,10 +1,10 @@
 """Fetches and formats what identities and keys may do, for the listings."""
 
 from collections.abc import Callable
+from copy import replace
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.admin.client import Answer, decode
 from sos.admin.console_messages import RIGHTS_NAMES_MAX, Rights

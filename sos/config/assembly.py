@@ -11,10 +11,10 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Sequence
+from copy import replace
 from typing import Any, Final
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems, StartRefused
 from sos.base.limits import EPHEMERAL_PORTS

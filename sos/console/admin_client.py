@@ -2,9 +2,9 @@
 
 import json
 import secrets
+from copy import replace
 
 import msgspec
-from msgspec.structs import replace
 
 from sos.admin import console_calls
 from sos.admin.console_messages import CONSOLE_HEADERS

@@ -7,12 +7,12 @@ the console has recognized and that cannot run scripts in the console's origin.
 import asyncio
 import re
 from collections.abc import Mapping
+from copy import replace
 from typing import Final
 from urllib.parse import parse_qsl, quote
 
 import aiohttp
 from aiohttp import web
-from msgspec.structs import replace
 
 from sos.base.limits import KIB, MIB
 from sos.console.call import SILENCE_S_MAX, Call, body_length, read_body, stream_body

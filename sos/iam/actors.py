@@ -1,10 +1,10 @@
 """Who may manage identities: the operator, the root key, and identities with permission. Pure."""
 
 from collections.abc import Mapping
+from copy import replace
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccessKeyId, AccountId

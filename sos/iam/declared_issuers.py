@@ -4,9 +4,8 @@ A tag marks each such provider, and holds its declared address. Other providers 
 """
 
 from collections.abc import Sequence
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import ProviderRecord, SignInSettings
 from sos.catalog.schema.security.master_keys import plain_secret

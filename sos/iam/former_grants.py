@@ -6,9 +6,8 @@ grant nothing. They belong to the newest seal, so they end when all sessions are
 """
 
 from collections.abc import Iterator
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import FormerGrant, ProviderRecord
 from sos.iam.scope import Scope

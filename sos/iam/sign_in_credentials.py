@@ -3,10 +3,9 @@
 The credentials are a copy of the sign-in's session, so whatever ends the sign-in ends them too.
 """
 
+from copy import replace
 from datetime import datetime
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.master_keys import plain_secret
 from sos.iam.access_levels import Access, Names

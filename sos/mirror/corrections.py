@@ -6,10 +6,10 @@ excess rights remain.
 
 import shlex
 from collections.abc import Iterable, Iterator
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.security.identities import IdentityRecord

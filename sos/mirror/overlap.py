@@ -5,7 +5,7 @@ The source describes only its present state. Each new state therefore carries fo
 site ever had.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.protection import BucketProtection

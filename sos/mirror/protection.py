@@ -2,10 +2,10 @@
 
 import json
 from collections.abc import Iterator
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.buckets.leading_slash import copy_slash_obstacle, identities_deny_slash

@@ -10,10 +10,9 @@ so a new round replaces the blocked one when it is five times as old as it was a
 import asyncio
 import traceback
 from contextlib import nullcontext, suppress
+from copy import replace
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
 from sos.base.names.bucket_names import is_bucket_name

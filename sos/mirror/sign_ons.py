@@ -6,8 +6,7 @@ by itself, or one of them has a Deny that only the source applies.
 """
 
 from collections.abc import Iterator, Sequence
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccountId

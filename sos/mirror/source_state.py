@@ -5,9 +5,8 @@ places: the settings of feature level 14 are in ``SourceState.settings``, where 
 and the later ones stay in the description. ``protection_of`` joins the two again.
 """
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS, SETTINGS

@@ -11,12 +11,11 @@ round accepts an equal size, ETag and checksum instead.
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing
+from copy import replace
 from functools import partial
 from itertools import pairwise
 from typing import Final
 from weakref import WeakValueDictionary
-
-from msgspec.structs import replace
 
 from sos.base.checksum import crc64nvme
 from sos.base.concurrency import Batcher, task_group

@@ -9,12 +9,12 @@ quotes the input, because a mistyped URL can have its password in any part.
 """
 
 import re
+from copy import replace
 from enum import StrEnum
 from typing import Final, assert_never
 from urllib.parse import quote, unquote
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.text.redaction import repr_without
 from sos.net.address import Address, parse_address

@@ -5,10 +5,9 @@ import gc
 import os
 import sys
 from collections.abc import Callable, Coroutine
+from copy import replace
 from functools import partial
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import (

@@ -1,11 +1,11 @@
 """The reasons why one node refuses another, each with its remedy. Pure."""
 
 from collections.abc import Mapping
+from copy import replace
 from enum import Enum
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 
 class RefusalCode(Enum):

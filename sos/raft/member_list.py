@@ -6,10 +6,10 @@ identified by ``name@incarnation``, never by name alone.
 """
 
 from collections.abc import Iterable
+from copy import replace
 from enum import Enum
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.names.node_id import NODE_ID
 from sos.base.names.roles import Role

@@ -2,9 +2,8 @@
 
 import shlex
 from collections.abc import Collection, Sequence
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.reporting.log_text import printable
 from sos.base.text.durations import approximate_duration

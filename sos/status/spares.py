@@ -6,8 +6,7 @@ heartbeats, and serves reads from the page cache, long after its disk has stoppe
 """
 
 from collections.abc import Collection, Sequence
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.status.capacity_types import ReplicationStatus
 from sos.status.drive_types import DriveState, DriveStatus

@@ -7,13 +7,13 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, suppress
+from copy import replace
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Literal, Self
 from weakref import WeakSet
 
-from msgspec.structs import replace
 lazy from botocore.config import Config
 
 from sos.admin.operations.buckets import (

@@ -18,11 +18,10 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
+from copy import replace
 from functools import partial
 from itertools import islice
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import DiskFull, OutcomeUnknown, Unavailable
 from sos.base.free_space import AMPLE_BYTES

@@ -9,12 +9,12 @@ leader.
 import asyncio
 from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import aclosing
+from copy import replace
 from functools import partial
 from hashlib import sha256
 from typing import Final, NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.reporting.telemetry import log
 from sos.base.timing.batch_size import batch_sizes

@@ -4,11 +4,11 @@ No IAM action needs a case here. ``effects`` then checks each change against the
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from copy import replace
 from itertools import chain, islice
 from typing import Final
 
 from msgspec import Struct, structs
-from msgspec.structs import replace
 
 from sos.admin.stores.rights import suspension
 from sos.catalog.rules.security.identity_reader import IdentityReader

@@ -3,9 +3,8 @@
 import asyncio
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Hashable, Iterator, Sequence
+from copy import replace
 from typing import Final, assert_never
-
-from msgspec.structs import replace
 
 from sos.admin.console_messages import SESSION_S_MAX
 from sos.admin.messages import ROOT_ACCOUNT

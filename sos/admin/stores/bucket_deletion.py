@@ -1,9 +1,8 @@
 """Deletes a bucket, if asked with everything in it, in steps of bounded size."""
 
 from collections.abc import Callable
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.admin.operations.buckets import DeletionPosition, DeletionProgress
 from sos.admin.stores.catalog import OperatorCatalog, signer_for

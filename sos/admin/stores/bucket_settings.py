@@ -1,11 +1,11 @@
 """Describes every declared setting of a bucket in words."""
 
 from collections.abc import Callable, Iterator
+from copy import replace
 from itertools import compress
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.admin.bucket_text import describe_actions, describe_scope, settings_in
 from sos.admin.operations.buckets import BucketRow, SettingRow

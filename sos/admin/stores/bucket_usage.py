@@ -2,9 +2,8 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.admin.bucket_ranking import Candidates, NotListable
 from sos.admin.operations.bucket_usage import BucketDays, BucketSpace, RankedBucket

@@ -1,12 +1,12 @@
 """Lists, creates and configures the buckets of every account."""
 
 import asyncio
+from copy import replace
 from functools import partial
 from typing import Final
 
 import msgspec
 from msgspec import Struct, structs
-from msgspec.structs import replace
 
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.buckets import (

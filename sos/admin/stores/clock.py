@@ -3,10 +3,9 @@
 import asyncio
 from collections import Counter
 from collections.abc import Iterator
+from copy import replace
 from itertools import pairwise
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.admin.operations.members import ClockAcceptance, ClockDecision
 from sos.admin.stores.catalog import OperatorCatalog

@@ -6,10 +6,9 @@ This module imports the policy language and aiohttp, so the core loads it on fir
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterator
+from copy import replace
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.names.kms_key import KmsKey
 from sos.base.reporting.log_text import printable

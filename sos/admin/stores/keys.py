@@ -1,10 +1,10 @@
 """Manages accounts and access keys through the Raft log, for `sos account` and `sos key`."""
 
 import re
+from copy import replace
 from typing import TypedDict
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.admin.messages import ROOT_ACCOUNT
 from sos.admin.operations.keys import AccountRow

@@ -1,8 +1,7 @@
 """What the rows of the mirror routes say about protection."""
 
 from collections.abc import Iterator
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.admin.operations.mirrors import MirrorRow, Preview
 from sos.base.errors import Conflict

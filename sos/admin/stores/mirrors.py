@@ -7,11 +7,11 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
+from copy import replace
 from functools import partial
 from typing import Final, cast
 
 import msgspec
-from msgspec.structs import replace
 
 from sos.admin.operations.mirrors import Connection, MirrorReply, MirrorRow, Preview
 from sos.admin.stores.catalog import OperatorCatalog

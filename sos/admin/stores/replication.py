@@ -4,9 +4,8 @@ import asyncio
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.admin.operations.members import ErasureChange, Replication
 from sos.admin.stores.catalog import OperatorCatalog

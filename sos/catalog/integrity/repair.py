@@ -16,11 +16,10 @@ import json
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
+from copy import replace
 from itertools import islice
 from pathlib import Path
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, Unavailable
 from sos.catalog.integrity.audit import audit

@@ -1,6 +1,6 @@
 """The rule that skips numbers (see ``sos.catalog.schema.numbering``). Pure."""
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow

@@ -7,10 +7,9 @@ a decoder accepts every released version, and equal values have equal bytes. Dec
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import replace
 from functools import partial
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_BASE, LEVEL_UNKNOWN, check_version
 from sos.base.names.node_id import name_of

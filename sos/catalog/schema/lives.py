@@ -4,10 +4,10 @@ A *move* copies a bucket or a cluster: a restore, an import, a fork or a mirror.
 one ``Life`` from this module, and ``all_tables`` derives its lists of tables from that.
 """
 
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.schema.buckets.bucket_aspects import (
     ASPECTS,

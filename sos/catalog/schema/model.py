@@ -2,10 +2,10 @@
 
 import hmac
 import re
+from copy import replace
 from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, NewType
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base import features
 from sos.base.crypto.key_wrapping import WrappedKey

@@ -6,11 +6,11 @@
 import struct
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import replace
 from functools import partial
 from typing import Any, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.checksum import crc64nvme
 from sos.base.errors import Corruption

@@ -3,11 +3,10 @@
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from copy import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
-
-from msgspec.structs import replace
 
 from sos.base.errors import (
     EXIT_BUG,

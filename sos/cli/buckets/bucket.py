@@ -2,10 +2,10 @@
 
 import json
 from collections.abc import Callable
+from copy import replace
 from typing import Any
 
 import click
-from msgspec.structs import replace
 
 from sos.admin.bucket_text import describe_erasure, describe_feed, describe_quota
 from sos.admin.client import decode, for_terminal

@@ -1,10 +1,11 @@
 """`sos bucket versioning` and `sos bucket expiry`: what a bucket keeps, and for how long."""
 
 import hashlib
+from copy import replace
 from typing import Final
 
 import click
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from sos.admin.bucket_text import describe_actions, describe_scope
 from sos.cli.buckets.lifecycle_reply import rules_in

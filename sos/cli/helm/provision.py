@@ -5,11 +5,11 @@ import os
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from copy import replace
 from typing import Final
 
 import click
 import msgspec
-from msgspec.structs import replace
 
 from sos.admin.messages import ROOT_ACCOUNT, JsonObject
 from sos.admin.operations.buckets import (

@@ -6,9 +6,8 @@ import re
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems
 from sos.cli.minio.host_urls import S3_PORT_DEFAULT, drives_by_host

@@ -11,11 +11,11 @@ import sys
 import tempfile
 from collections.abc import Mapping
 from contextlib import ExitStack, closing
+from copy import replace
 from pathlib import Path
 from typing import Any
 
 import click
-from msgspec.structs import replace
 
 from sos.base.errors import EXIT_USAGE, SosError, StartRefused
 from sos.base.reporting.log_text import printable

@@ -7,13 +7,12 @@ is valid, so that one run finds every mistake.
 import os
 import shlex
 from collections.abc import Callable, Mapping, Set
-from copy import deepcopy
+from copy import deepcopy, replace
 from functools import partial
 from typing import Any, Final
 
 import click
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems
 from sos.cli.minio import other_flags

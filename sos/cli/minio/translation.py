@@ -3,10 +3,10 @@
 import os
 import re
 from collections.abc import Sequence
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.text_input import split_list, trim

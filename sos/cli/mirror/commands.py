@@ -4,11 +4,12 @@ import functools
 import json
 import re
 from collections.abc import Callable, Iterable
+from copy import replace
 from typing import Any, Final
 
 import click
 from msgspec import structs
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from sos.admin.client import AdminRefused, decode, for_terminal
 from sos.admin.operations.mirrors import (

@@ -3,10 +3,10 @@
 import json
 import time
 from collections.abc import Iterator
+from copy import replace
 from typing import Any, Final
 
 import click
-from msgspec.structs import replace
 
 from sos.admin.client import RESPONSE_S_MAX, AdminUnreachable, for_terminal, request_json
 from sos.admin.operations.public import STATUS_PATH

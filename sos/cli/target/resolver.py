@@ -12,13 +12,13 @@ import os
 import re
 import time
 from contextlib import suppress
+from copy import replace
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Final
 
 import click
 from click.core import ParameterSource
-from msgspec.structs import replace
 
 from sos.admin.client import (
     RESPONSE_S_MAX,

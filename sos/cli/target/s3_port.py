@@ -4,10 +4,9 @@ import os
 import ssl
 from collections.abc import Callable
 from contextlib import suppress
+from copy import replace
 from itertools import product
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.admin.client import for_terminal, request_json
 from sos.admin.endpoint import client_context

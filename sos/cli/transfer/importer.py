@@ -2,11 +2,11 @@
 
 import os
 from contextlib import AbstractAsyncContextManager, closing
+from copy import replace
 from pathlib import Path
 from typing import Final
 
 import click
-from msgspec.structs import replace
 
 from sos.admin.operations.keys import LIST_ACCOUNTS
 from sos.base.errors import StartRefused

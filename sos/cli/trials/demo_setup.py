@@ -7,10 +7,10 @@ import secrets
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from copy import replace
 from typing import Final
 
 from msgspec import Struct, to_builtins
-from msgspec.structs import replace
 
 from sos.base.errors import StartRefused
 from sos.cli.target.directories import DEMO_STATE_FILE

@@ -4,9 +4,9 @@ import base64
 import hashlib
 import hmac
 from collections.abc import Mapping
+from copy import replace
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper, MasterKeyUnavailable
 from sos.base.errors import StartRefused

@@ -9,12 +9,12 @@ before they move any old data. The three parts of the directory, ``journal/``, `
 import os
 import re
 import threading
+from copy import replace
 from operator import ne
 from shlex import quote
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, EXIT_REMOVED, DiskFull, FatalStop, StartRefused

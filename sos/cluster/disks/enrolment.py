@@ -3,10 +3,9 @@
 import errno
 import os
 from collections.abc import Sequence, Set
+from copy import replace
 from pathlib import Path
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption, FatalStop, SosError, StartRefused
 from sos.base.timing.clock import IdSource

@@ -11,6 +11,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from copy import replace
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -18,7 +19,6 @@ from shlex import quote
 from typing import Final
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from sos.base.disk_health import spare_silent_s_max, spin_up_s, stretches_deadlines
 from sos.base.errors import EXIT_DISK, DiskFull, Shortage, StartRefused, is_shortage

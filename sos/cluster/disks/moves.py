@@ -7,11 +7,11 @@ durable state, so a drain continues after any restart.
 import asyncio
 import os
 from contextlib import suppress
+from copy import replace
 from functools import partial
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import DiskFull, Unavailable, is_shortage
 from sos.base.reporting.telemetry import log

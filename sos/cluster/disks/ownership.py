@@ -8,12 +8,12 @@ fields when they rewrite the record of disks.
 
 import os
 from contextlib import closing
+from copy import replace
 from enum import Enum, auto
 from typing import Final
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption, StartRefused
 from sos.base.timing.clock import IdSource

@@ -3,10 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from copy import replace
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import Conflict, NotFound, Unavailable
 from sos.base.limits import MIB

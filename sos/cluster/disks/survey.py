@@ -2,10 +2,9 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from copy import replace
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DISK, StartRefused
 from sos.blob.disks.record import DiskRecord, KnownDisk, Marker

@@ -3,9 +3,8 @@
 See docs/internals/blob-lifecycle.md, "Compared members".
 """
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.cluster.peers.messages import Compared, Comparison
 

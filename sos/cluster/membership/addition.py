@@ -1,8 +1,7 @@
 """The rules for adding a member. Pure."""
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.limits import MIB
 from sos.base.names.roles import Role

@@ -5,7 +5,7 @@ member announces its actual blob and S3 addresses, the leader corrects the list.
 one adopts a new node address without the command.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.schema.model import Member, NodeId
 from sos.cluster.membership.promotion import LeaderView, ProposeList, Step

@@ -6,9 +6,8 @@ Members respond with the current list, because the candidate's catalog may date 
 """
 
 from collections.abc import Collection, Iterable, Mapping, Set
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos import __version__
 from sos.base import features

@@ -5,9 +5,8 @@ member is marked as leaving, because that mark is stored in the member list. ``r
 step.
 """
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId

@@ -19,9 +19,8 @@ new leader does not know the disks of an unreachable member, so under a replica 
 count for every unreachable member.
 """
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.limits import MIB
 from sos.catalog.schema.model import Member, NodeId

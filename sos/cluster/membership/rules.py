@@ -11,9 +11,8 @@ resync. The new member must have joined after the old one, so that a mistyped na
 cluster.
 """
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.names.roles import Role
 from sos.catalog.schema.model import Member, NodeId

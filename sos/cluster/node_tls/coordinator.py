@@ -10,8 +10,7 @@ rotation.
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.errors import Conflict, OutcomeUnknown, StartRefused, Unavailable
 from sos.base.names.node_id import name_of

@@ -19,11 +19,11 @@ import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, closing, suppress
+from copy import replace
 from functools import lru_cache, partial
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import Unavailable

@@ -1,9 +1,9 @@
 """The cluster keys that one node holds, and how they follow the catalog. Pure."""
 
 import hashlib
+from copy import replace
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.text.redaction import repr_without
 from sos.catalog.schema.security.node_tls import NodeTlsRecord, RotationPhase

@@ -1,11 +1,11 @@
 """Stores the latest report from each peer, and the latest status table from the leader."""
 
 from collections.abc import Collection
+from copy import replace
 from math import inf
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.disk_health import (
     DiskClass,

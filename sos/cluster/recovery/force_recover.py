@@ -13,13 +13,13 @@ The command runs on a stopped node, and follows these rules (see docs/internals/
 
 from collections.abc import Collection, Iterator, Sequence, Set
 from contextlib import closing, suppress
+from copy import replace
 from functools import partial
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DAMAGE, Corruption, FatalStop, StartRefused
 from sos.base.names.node_id import NODE_ID, incarnation_of, name_of

@@ -16,13 +16,13 @@ import os
 import subprocess
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from copy import replace
 from enum import Enum
 from pathlib import Path
 from shlex import quote
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DAMAGE, EXIT_DISK, Corruption, StartRefused
 from sos.base.names.node_id import incarnation_of

@@ -1,8 +1,7 @@
 """Builds the leader's view of each member, and the status table that the leader sends out."""
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.disk_health import DiskClass, classify, spin_up_s
 from sos.base.names.roles import Role

@@ -1,8 +1,7 @@
 """Builds the part of the status that describes the replicas of blobs."""
 
 from collections.abc import Sequence
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.census import Census
 from sos.catalog.rules.replicas.placement import placement_policy

@@ -2,10 +2,10 @@
 
 import shlex
 from collections.abc import Sequence
+from copy import replace
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos import __version__
 from sos.base.limits import LOST_BLOBS_LISTED_MAX

@@ -1,8 +1,7 @@
 """Builds the report on this node's zone and space."""
 
+from copy import replace
 from functools import cache
-
-from msgspec.structs import replace
 
 from sos.cluster.local_member import LocalMember
 from sos.config.model import Config

@@ -5,10 +5,10 @@ Each batch counts all matches so far, so the command detects a loss at any step.
 """
 
 import asyncio
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import Conflict
 from sos.base.limits import MIB

@@ -6,10 +6,11 @@ no state that the next leader would need. See docs/internals/blob-lifecycle.md.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import replace
 from math import inf
 from typing import Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from sos.base.free_space import Purpose
 from sos.base.limits import MIB

@@ -14,12 +14,12 @@ members, restarts the repairs, so a second loss takes priority at once.
 
 from collections import deque
 from collections.abc import Callable, Sequence, Set
+from copy import replace
 from functools import partial
 from math import inf
 from typing import Final
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from sos.base.limits import COMPARE_PERIOD_S
 from sos.base.names.node_id import name_of

@@ -17,10 +17,10 @@ so the part of a jump that may correct one cannot be confirmed.
 """
 
 from collections.abc import Collection
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.rules.trusted_time import early_dates
 from sos.catalog.schema.fields import NUMBER_MAX

@@ -6,11 +6,11 @@ a record to an entry that it writes anyway, and writes one by itself only when t
 """
 
 from collections.abc import Callable, Collection, Iterable
+from copy import replace
 from math import inf
 from typing import Final, NamedTuple, Protocol
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.timing.clock import Clock

@@ -1,8 +1,7 @@
 """The actions that give inline and managed policies to users, groups and roles. Pure."""
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.limits import KIB
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord, PolicyRecord

@@ -1,8 +1,7 @@
 """The actions for groups and their members. Pure."""
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.iam.actions.identities import add_identity, identity_result, shown_identity
 from sos.iam.declaration import GROUP, USER, On, action

@@ -1,8 +1,7 @@
 """The actions that users, groups and roles have in common. Pure."""
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 from sos.catalog.schema.security.identity_tables import folded

@@ -1,10 +1,10 @@
 """The actions for users' access keys. Pure."""
 
+from copy import replace
 from datetime import datetime
 from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, UnsetType
-from msgspec.structs import replace
 
 from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.base.text.validation import text_form

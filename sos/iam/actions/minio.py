@@ -8,10 +8,9 @@ they are first attached. Every action here can be repeated.
 import json
 import re
 from collections.abc import Iterable
+from copy import replace
 from datetime import datetime
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.security.identities import (

@@ -5,7 +5,7 @@ is to disable a key or a group that MinIO has disabled, and to add members to su
 In a dry run, the policies, groups and user that an entry refers to need not exist yet.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.security.identity_draft import IdentityDraft
 from sos.catalog.schema.model import AccessKeyRecord

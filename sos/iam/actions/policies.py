@@ -1,8 +1,7 @@
 """The actions for managed policies and their versions. Pure."""
 
+from copy import replace
 from typing import Final, Literal
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import (
     NAME_BYTES_MAX,

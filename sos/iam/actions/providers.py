@@ -1,9 +1,9 @@
 """The actions for OpenID Connect providers, which all accounts share. None contacts the issuer."""
 
+from copy import replace
 from typing import Annotated, Final
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from sos.base.limits import KIB
 from sos.base.text.validation import text_form

@@ -1,9 +1,9 @@
 """The actions for roles and their trust policies. Pure."""
 
+from copy import replace
 from typing import Annotated
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from sos.iam.actions.identities import add_identity, identity_result
 from sos.iam.declaration import ROLE, On, action

@@ -1,10 +1,10 @@
 """The actions that end sessions, and rotate the secret that seals their tokens. Pure."""
 
+from copy import replace
 from itertools import pairwise
 from typing import Annotated, Final
 
 from msgspec import Meta
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import SessionEnding, TokenSeal
 from sos.iam.declaration import USER, On, action

@@ -6,11 +6,11 @@ Sources: OpenID Connect Core 1.0, section 3.1; RFC 7636 (PKCE); RFC 9207 (the pa
 import asyncio
 import base64
 import hashlib
+from copy import replace
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 import msgspec
-from msgspec.structs import replace
 
 from sos.base.reporting.telemetry import log
 from sos.base.text.redaction import repr_without

@@ -5,9 +5,8 @@ A refusal is an ``S3Error``. Every ``Caller`` here must be current in the view.
 
 import re
 from collections.abc import Mapping
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccountId

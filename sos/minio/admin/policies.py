@@ -2,9 +2,8 @@
 
 import json
 from collections.abc import Collection
+from copy import replace
 from typing import Any
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import IdentityRecord
 from sos.iam.actions import minio

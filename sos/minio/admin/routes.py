@@ -6,10 +6,10 @@ parameters and the fields of the body, which are spelled in camel case.
 
 import inspect
 from collections.abc import Callable
+from copy import replace
 from typing import Any, Final
 
 from msgspec import NODEFAULT, Struct, defstruct, structs
-from msgspec.structs import replace
 
 from sos.iam.actors import Operator, SignedCaller
 from sos.iam.declaration import Action, On

@@ -5,10 +5,10 @@ Unlike in MinIO, listings have no temporary credentials, because SOS does not st
 
 import hmac
 import json
+from copy import replace
 from typing import Final, Literal
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.security.master_keys import with_plain_secret

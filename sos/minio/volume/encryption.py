@@ -3,10 +3,10 @@
 import base64
 import posixpath
 from contextlib import suppress
+from copy import replace
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
 from sos.base.crypto.minio_encryption import unseal_data_key
 from sos.base.crypto.minio_objects import (

@@ -8,10 +8,9 @@ and is reported as damaged if too few drives hold it.
 import base64
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from copy import replace
 from typing import Final, NamedTuple
 from urllib.parse import parse_qsl
-
-from msgspec.structs import replace
 
 from sos.minio.volume.drives import Drive
 from sos.minio.volume.metadata import Entry, ObjectEntry

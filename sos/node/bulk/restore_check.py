@@ -1,8 +1,7 @@
 """The bulk route that tells a bucket restore who could read its result but not its source."""
 
+from copy import replace
 from functools import partial
-
-from msgspec.structs import replace
 
 from sos.admin.bulk.server import BulkCall
 from sos.catalog.schema.buckets.protection import BucketProtection

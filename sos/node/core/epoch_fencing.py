@@ -5,8 +5,7 @@ See docs/internals/raft.md.
 
 import asyncio
 from collections.abc import Callable
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.errors import EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.reporting.telemetry import log

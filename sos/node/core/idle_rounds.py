@@ -1,9 +1,8 @@
 """Decides which rounds of reports a member may shorten, because nothing has changed."""
 
+from copy import replace
 from math import inf
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId

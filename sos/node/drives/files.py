@@ -5,12 +5,12 @@ import os
 import time
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
+from copy import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
 from sos.base.disk_health import DRIVE_SURVEY_S_MAX
 from sos.base.errors import DISK_FAULT_ERRNOS, FatalStop, StartRefused

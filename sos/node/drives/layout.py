@@ -3,11 +3,11 @@
 import shlex
 from collections import Counter
 from collections.abc import Mapping
+from copy import replace
 from pathlib import PurePosixPath
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems
 from sos.base.text.redaction import repr_without

@@ -1,9 +1,8 @@
 """Keeps what the supervisor knows about each path, and publishes it to the drives' nodes."""
 
 import time
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.disk_health import DRIVE_LAG_S_MAX, DRIVE_UNRESPONSIVE_S, spin_up_s
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED

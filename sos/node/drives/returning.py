@@ -9,10 +9,10 @@ joins as a new incarnation. It keeps its blobs, which repair verifies and report
 import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import closing, suppress
+from copy import replace
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import SosError, StartRefused
 from sos.base.names.node_id import name_of

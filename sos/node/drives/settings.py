@@ -2,10 +2,9 @@
 
 import os
 from collections.abc import Collection, Mapping, Sequence
+from copy import replace
 from itertools import combinations
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import ConfigProblems
 from sos.base.limits import EPHEMERAL_PORTS

@@ -8,11 +8,11 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from copy import replace
 from functools import partial
 from typing import Final
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DISK, EXIT_REMOVED, FatalStop, StartRefused
 from sos.base.names.node_id import name_of

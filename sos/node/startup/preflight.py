@@ -9,11 +9,11 @@ import errno
 import os
 from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import closing
+from copy import replace
 from functools import partial
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import EXIT_DAMAGE, StartRefused
 from sos.base.names.roles import Role

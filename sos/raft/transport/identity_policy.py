@@ -6,9 +6,8 @@ out of a recovery.
 """
 
 from collections.abc import Callable, Collection
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.limits import PEER_CONFLICT_S_MAX
 from sos.base.timing.clock import Clock, IdSource

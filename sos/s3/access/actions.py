@@ -8,10 +8,10 @@ that is conditional on an ETag also needs ``s3:GetObject``. A missing key is a 4
 caller may list it, and otherwise a 403.
 """
 
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.names.admin_actions import DEPLOY_WEBSITE
 from sos.catalog.schema.commands import DeleteEntry

@@ -1,10 +1,10 @@
 """Decides which administrative actions a caller has, and which Denies limit them. Pure."""
 
 from collections.abc import Mapping
+from copy import replace
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.names.admin_actions import Admin
 from sos.catalog.schema.model import AccessKeyRecord

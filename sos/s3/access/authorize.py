@@ -14,9 +14,8 @@ the caller has changed in a view.
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from copy import replace
 from typing import TYPE_CHECKING, Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.snapshot_names import is_alias

@@ -4,11 +4,11 @@
 """
 
 from collections.abc import Mapping
+from copy import replace
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.kms_key import DEFAULT_KMS_KEY, KmsKey

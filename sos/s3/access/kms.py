@@ -6,10 +6,10 @@ its bucket. The actions of each operation are those of the S3 API reference.
 """
 
 from collections.abc import Mapping
+from copy import replace
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.kms_key import KmsKey

@@ -15,9 +15,8 @@ the handler authorizes all parts again.
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.snapshot_names import window_alias

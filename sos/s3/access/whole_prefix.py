@@ -6,9 +6,8 @@ the object is resolved against the caller, so a grant is certain. ``prediction``
 
 import re
 from collections.abc import Mapping
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.condition_keys import (
     EXISTING_TAG_PREFIX,

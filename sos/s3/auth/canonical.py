@@ -7,11 +7,10 @@ a signed AWS API request".
 
 import re
 from collections.abc import Callable, Iterator
+from copy import replace
 from itertools import product
 from typing import Final
 from urllib.parse import quote, unquote_to_bytes
-
-from msgspec.structs import replace
 
 from sos.s3.http.head import RequestHead
 from sos.s3.http.parser import decode_value, raw_headers

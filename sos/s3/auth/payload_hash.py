@@ -6,9 +6,8 @@ that is still unauthenticated gets a small buffer.
 """
 
 import hashlib
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.limits import KIB
 from sos.s3.errors import InvalidRequest

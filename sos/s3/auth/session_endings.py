@@ -6,9 +6,8 @@ the result does not depend on the clocks of nodes.
 """
 
 from collections.abc import Iterable, Mapping
+from copy import replace
 from typing import TYPE_CHECKING, Final
-
-from msgspec.structs import replace
 
 if TYPE_CHECKING:
     from sos.catalog.rules.security.identity_reader import IdentityReader

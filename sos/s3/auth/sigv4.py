@@ -11,13 +11,13 @@ import hashlib
 import hmac
 import re
 from collections.abc import Container, Iterator
+from copy import replace
 from enum import Enum
 from functools import lru_cache
 from itertools import islice
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.limits import CLOCK_SKEW_S_MAX
 from sos.catalog.schema.model import ANONYMOUS

@@ -4,10 +4,10 @@ The first matching rule applies. See PutBucketCors in the S3 API, and the Fetch 
 """
 
 from collections.abc import Sequence
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.packing import pack, unpack
 from sos.s3.errors import InvalidRequest, MalformedXML

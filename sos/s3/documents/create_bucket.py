@@ -1,9 +1,9 @@
 """Validates the location, tags, ACL and object ownership that a CreateBucket asks for. Pure."""
 
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.schema.model import BucketSetting
 from sos.s3.access.buckets.acl import is_public

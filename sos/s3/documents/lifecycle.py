@@ -8,10 +8,9 @@ class, so it refuses transition rules.
 import hashlib
 from base64 import b64encode
 from collections.abc import Mapping
+from copy import replace
 from typing import Final
 from urllib.parse import quote
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.buckets.lifecycle import Rules, pack_rules
 from sos.catalog.schema.model import Expiry

@@ -5,10 +5,9 @@ using object key name filtering".
 """
 
 import hashlib
+from copy import replace
 from itertools import combinations
 from typing import Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.catalog.schema.feed.minio_rules import TAG_NAMES

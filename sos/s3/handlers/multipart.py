@@ -1,8 +1,7 @@
 """The S3 operations on multipart uploads."""
 
+from copy import replace
 from functools import partial
-
-from msgspec.structs import replace
 
 from sos.base.limits import OBJECT_BYTES_MAX, PART_BYTES_MIN
 from sos.catalog.rules.objects.multipart import part_refusal, whole_algorithm

@@ -1,9 +1,8 @@
 """PutObject, CopyObject, DeleteObject, DeleteObjects, and changes of object tags."""
 
 from contextlib import suppress
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed, Unavailable
 from sos.base.limits import DELETE_KEYS_MAX

@@ -1,10 +1,9 @@
 """PostObject: an upload from an HTML form, authenticated by a signed policy in its fields."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from copy import replace
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode, urlsplit
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import KEY_BYTES_MAX, OBJECT_BYTES_MAX

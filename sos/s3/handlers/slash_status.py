@@ -2,10 +2,9 @@
 
 import json
 from collections.abc import Iterable, Iterator
+from copy import replace
 from itertools import islice
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.names.admin_actions import Admin
 from sos.catalog.rules.security.stored_policies import identity_policies, mentioning

@@ -4,9 +4,8 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.limits import KIB

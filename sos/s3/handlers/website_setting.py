@@ -3,9 +3,8 @@
 AWS's clients cannot state the extensions, so a PUT keeps those that its document omits.
 """
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.names.admin_actions import DEPLOY_WEBSITE

@@ -5,11 +5,11 @@ signatures cover the bytes as they were sent.
 """
 
 import re
+from copy import replace
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.limits import HEADER_BYTES_MAX
 from sos.s3.errors import InvalidArgument, InvalidURI, RequestHeaderSectionTooLarge

@@ -11,8 +11,7 @@ confirms the namesake. The grant matches again if the policy returns to its orig
 """
 
 import json
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.protection import BucketProtection

@@ -11,11 +11,11 @@ same value in both buckets, so a restriction that covers both is no difference.
 import asyncio
 import re
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from copy import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import NOBODY, AccessKeyRecord

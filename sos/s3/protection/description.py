@@ -2,9 +2,8 @@
 
 import hashlib
 from collections.abc import Iterator
+from copy import replace
 from functools import lru_cache
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default
 from sos.catalog.rules.buckets.lifecycle import is_paused

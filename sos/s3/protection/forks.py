@@ -1,6 +1,6 @@
 """Stops a fork that someone could read although the source refuses them."""
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.schema.model import AccountId
 from sos.catalog.store.reading.views import View

@@ -8,11 +8,10 @@ The rules serve only for reports, and never authorize a request.
 import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping
+from copy import replace
 from functools import lru_cache
 from itertools import chain
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS
 from sos.catalog.schema.model import AccessKeyRecord, BucketRecord

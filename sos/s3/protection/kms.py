@@ -5,9 +5,8 @@ name the key, and SOS rewrites neither. Only MinIO mode serves such objects to a
 """
 
 from collections.abc import Iterable, Iterator
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.buckets.protection import BucketProtection

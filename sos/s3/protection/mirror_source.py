@@ -1,10 +1,9 @@
 """Builds the description that a source sends to a mirror: a bucket's protection and its users."""
 
 from collections.abc import Iterator
+from copy import replace
 from itertools import islice
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.security.identity_reader import IdentityReader

@@ -19,9 +19,8 @@ retention and legal hold, which are shown and enforced once the bucket has objec
 """
 
 from collections.abc import Mapping
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.rules.mirror.settings import names_identities

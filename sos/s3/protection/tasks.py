@@ -1,9 +1,8 @@
 """Reports how the protection after a rollback or fork differs from that of the snapshot."""
 
 from collections.abc import Iterator
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.objects.versions import has_lock, lifecycle
 from sos.catalog.schema.backups import PauseReason

@@ -2,10 +2,10 @@
 
 import re
 from collections.abc import Mapping
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.limits import OBJECT_BYTES_MAX
 from sos.s3.auth.sigv4 import Payload

@@ -7,10 +7,10 @@ them (``RequestAuthorization.source_access``).
 """
 
 import re
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.snapshot_names import is_alias

@@ -9,11 +9,11 @@ Source: the request syntax of each operation in the S3 API reference.
 
 import re
 from collections.abc import Callable, Mapping
+from copy import replace
 from functools import cached_property
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.schema.model import ChecksumAlgorithm
 from sos.shared.dates import parse_iso_ms

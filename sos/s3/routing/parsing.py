@@ -8,9 +8,8 @@ unknown headers are ignored. For a configuration that SOS lacks, GET reports tha
 DELETE succeeds. PUT succeeds only if it states the default.
 """
 
+from copy import replace
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from sos.base.names.bucket_names import is_bucket_name
 from sos.base.names.snapshot_names import alias_of, is_alias

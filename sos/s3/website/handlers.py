@@ -3,10 +3,9 @@
 import re
 import zlib
 from collections.abc import Sequence
+from copy import replace
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption
 from sos.catalog.schema.model import ObjectRecord

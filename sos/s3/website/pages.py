@@ -1,7 +1,8 @@
 """Chooses and authorizes the answer to a visitor in one view, and thus from one release."""
 
+from copy import replace
+
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.base.limits import KEY_BYTES_MAX

@@ -2,11 +2,10 @@
 
 import re
 from collections.abc import Coroutine, Iterable, Sequence
+from copy import replace
 from html import escape
 from http import HTTPStatus
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from sos.s3.app import S3App
 from sos.s3.errors import S3Error, ServiceUnavailable

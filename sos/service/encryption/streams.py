@@ -4,9 +4,8 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from concurrent.futures import Executor
 from contextlib import aclosing
+from copy import replace
 from typing import Final, Self
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption
 from sos.base.limits import KIB

@@ -2,10 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from copy import replace
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import QueueFull
 from sos.base.features import LEVEL_SAFE_DEFAULTS

@@ -11,9 +11,8 @@ If only the hint matches, both sides compare SHA-256 digests of each 32 MiB.
 
 import asyncio
 import hashlib
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.limits import MIB
 from sos.catalog.schema.model import ObjectRecord

@@ -1,10 +1,10 @@
 """Reads the pages that a source sends to a mirror: a snapshot's objects, or its differences."""
 
 from collections.abc import Callable, Iterator
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.limits import LIST_KEYS_MAX, MIB
 from sos.catalog.rules.history.reads import spans_after

@@ -35,12 +35,12 @@ derived from the caller's secret, and an SSE-C data key stays wrapped under the 
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from copy import replace
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import OutcomeUnknown, SosError, Unavailable
 from sos.base.text.redaction import repr_without

@@ -14,9 +14,8 @@ encryption on either side writes a new body.
 """
 
 from contextlib import aclosing
+from copy import replace
 from functools import partial
-
-from msgspec.structs import replace
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX

@@ -10,12 +10,12 @@ See docs/internals/blob-lifecycle.md, "Pins".
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress
+from copy import replace
 from functools import partial
 from itertools import islice
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption, SosError
 from sos.base.limits import UNLINK_DELAY_S

@@ -2,11 +2,11 @@
 
 from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from copy import replace
 from itertools import accumulate
 from typing import TYPE_CHECKING, Protocol, Self
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption

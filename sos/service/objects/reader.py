@@ -4,10 +4,9 @@ CopyObject and UploadPartCopy also read their source through this module.
 """
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from copy import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption
 from sos.catalog.rules.objects.versions import has_lock, lifecycle

@@ -5,9 +5,8 @@ cannot be read twice, so a member that fails later is substituted by copying a f
 """
 
 from collections.abc import AsyncIterator, Collection, Sequence
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption, NoMajority, StorageFull, Unavailable
 from sos.base.limits import MIB

@@ -12,10 +12,10 @@ import ssl
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from copy import replace
 from typing import Final, Self
 
 from msgspec import Struct
-from msgspec.structs import replace
 from yarl import URL
 
 from sos.base.errors import StartRefused

@@ -9,10 +9,11 @@ available members would survive fewer zone failures than the usual targets.
 import asyncio
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Sequence
+from copy import replace
 from functools import partial
 from typing import Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from sos.base.errors import Unavailable
 from sos.base.limits import GIB, RESYNC_BATCH_BLOBS, UNLINK_DELAY_S

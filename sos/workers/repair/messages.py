@@ -3,10 +3,10 @@
 ``Order`` and ``Counts`` travel between nodes of different releases, so a new field needs a default.
 """
 
+from copy import replace
 from enum import StrEnum
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.link.jobs import Job

@@ -17,11 +17,12 @@ there. A substitute for a member that stays full keeps its replica until the nex
 import asyncio
 from collections import deque
 from collections.abc import Callable
+from copy import replace
 from functools import partial
 from math import inf
 from typing import Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from sos.base.errors import Unavailable
 from sos.base.limits import GIB

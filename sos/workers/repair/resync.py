@@ -11,11 +11,10 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator
 from contextlib import nullcontext
+from copy import replace
 from functools import partial
 from itertools import groupby, islice
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.concurrency import task_group
 from sos.base.reporting.metrics import Metrics

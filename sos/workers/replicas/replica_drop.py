@@ -7,10 +7,9 @@ replica".
 import asyncio
 from collections.abc import Sequence
 from contextlib import aclosing
+from copy import replace
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption, Unavailable
 from sos.base.limits import RESYNC_BATCH_BLOBS

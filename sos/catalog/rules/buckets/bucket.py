@@ -1,8 +1,7 @@
 """The rules for buckets. Pure."""
 
+from copy import replace
 from typing import Final, Protocol
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.leading_slash import slash_setting_refusal
 from sos.catalog.rules.feed.deliveries import delivery_writes

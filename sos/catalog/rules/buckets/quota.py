@@ -4,7 +4,7 @@ A write is rejected if it increases an amount and leaves that amount above its l
 is over its quota therefore still accepts an overwrite that is no larger. Deletes are never checked.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket

@@ -6,7 +6,7 @@ Events expire by a time that a majority's clocks have reached. A new leader time
 and a renewal that commits first wins. Neither a page nor the floor ends inside a transaction.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.feed.feed_state import (
     feed_setting,

@@ -6,9 +6,8 @@ ascend across buckets, so one position per webhook covers the former periods and
 """
 
 from collections.abc import Collection
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.feed.feed_state import feed_setting, notification_document, retention_s
 from sos.catalog.rules.registry import rule_for

@@ -4,7 +4,7 @@ Every rule that changes a setting in ``RECORDING_BITS`` uses this module, so tha
 an interruption of the recording.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.view import CatalogView, PutBucket, PutRow, PutSetting, Write
 from sos.catalog.schema.commands import Position

@@ -1,8 +1,7 @@
 """The rules that take and delete the snapshots of mirrors on their source. Pure."""
 
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.bucket import authorized_bucket
 from sos.catalog.rules.history.leased_snapshots import (

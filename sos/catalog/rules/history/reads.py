@@ -6,9 +6,8 @@ one. It thus finds each key once, in the order of the changes.
 """
 
 from collections.abc import Iterator
+from copy import replace
 from typing import Any, Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.base.names.snapshot_names import (
     alias_of,

@@ -10,10 +10,9 @@ time is more than one interval away, the snapshot is due at once. The snapshots 
 correction add do not count toward the number to keep, so they displace no older snapshot.
 """
 
+from copy import replace
 from datetime import UTC, datetime
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.base.names.snapshot_names import alias_of

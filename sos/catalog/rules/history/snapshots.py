@@ -1,6 +1,6 @@
 """The rules that create and delete snapshots, and set a bucket's history window. Pure."""
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.buckets.bucket import authorized_bucket
 from sos.catalog.rules.history.reads import find_snapshot, snapshots_of, state_at

@@ -5,8 +5,7 @@ It also counts the objects whose protection ends up different from that in the s
 
 from collections import Counter
 from collections.abc import Iterator
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default, sharing_refusal

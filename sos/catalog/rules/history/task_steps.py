@@ -9,10 +9,9 @@ is enabled or suspended, a rollback only adds numbered versions and delete marke
 lock can block it. From feature level 21 on, it never replaces a readable object with a lost one.
 """
 
+from copy import replace
 from itertools import islice, takewhile
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.history.lost_objects import Losses

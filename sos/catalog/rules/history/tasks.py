@@ -17,10 +17,9 @@ unfinished fork. The last step renames the row. A fork of the current state hold
 """
 
 from collections.abc import Sequence
+from copy import replace
 from itertools import islice
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.limits import TOTAL_BYTES_MAX
 from sos.catalog.rules.buckets.bucket import (

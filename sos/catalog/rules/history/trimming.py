@@ -8,9 +8,8 @@ DeleteBucket is refused while a bucket has a window, or a snapshot that no mirro
 does not wait for trimming: the table ``histories`` still leads to the rows of a deleted bucket.
 """
 
+from copy import replace
 from itertools import islice, takewhile
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption
 from sos.catalog.rules.history.reads import (

@@ -1,6 +1,6 @@
 """The rules for a bucket's website, and the snapshot that the website is pinned to. Pure."""
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.features import LEVEL_TEAMS
 from sos.base.packing import PackingError

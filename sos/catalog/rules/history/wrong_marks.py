@@ -9,9 +9,8 @@ A mark is written with the date of a change. Two things can be wrong with the ma
   bucket's changes are unknown.
 """
 
+from copy import replace
 from itertools import islice
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.history.reads import marks_from, owning_bucket
 from sos.catalog.rules.registry import rule_for

@@ -5,7 +5,7 @@ mirror ends. New tags or a new lock change the version in place, unless that wou
 retention or a lock from before the adoption.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TEAMS
 from sos.catalog.rules.history.reads import Difference

@@ -8,7 +8,7 @@ changed since, and the command plans again. Without a handover, a promotion stor
 documents unmapped, as in level 14.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.features import LEVEL_PROTECTION, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.buckets.bucket import name_refusal

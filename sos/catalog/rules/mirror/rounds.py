@@ -7,7 +7,7 @@ of a switch, so every snapshot and every time in the window is a state of the so
 are when the target showed the state.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.catalog.rules.history.task_steps import apply_batch, check_batch, next_batch

@@ -2,9 +2,8 @@
 
 import hashlib
 from collections.abc import Mapping
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.packing import pack
 from sos.catalog.rules.view import CatalogView, PutSetting, Write

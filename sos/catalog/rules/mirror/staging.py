@@ -1,8 +1,7 @@
 """The rules that fill a round's staging bucket, and delete it after the round. Pure."""
 
+from copy import replace
 from itertools import islice
-
-from msgspec.structs import replace
 
 from sos.base.limits import TOTAL_BYTES_MAX
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default

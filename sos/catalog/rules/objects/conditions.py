@@ -8,7 +8,7 @@ ConditionalRequestConflict. It gets one if its condition holds, but the key's cu
 changed since the upload was created.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.schema.model import CopySourceCondition, ObjectRecord, WriteCondition
 from sos.catalog.schema.results import Rejection

@@ -12,9 +12,8 @@ back the newer ones of its key. An import gets no default retention. A client's 
 leaves no trace, so a later import copies that version again.
 """
 
+from copy import replace
 from typing import NamedTuple
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.encryption_default import encryption_refusal
 from sos.catalog.rules.mirror.staging import growth_refusal, reindex, staged_import_refusal

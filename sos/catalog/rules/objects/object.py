@@ -5,9 +5,9 @@ is checked last.
 """
 
 from collections.abc import Callable
+from copy import replace
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.limits import OBJECT_BYTES_MAX
 from sos.base.names.snapshot_names import split_window_alias

@@ -14,9 +14,8 @@ and the quota. Every check sees the state before the transaction.
   overflowed would stop every node.
 """
 
+from copy import replace
 from typing import assert_never
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import TOTAL_BYTES_MAX

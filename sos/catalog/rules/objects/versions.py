@@ -12,9 +12,8 @@ which of them is the null version.
 """
 
 from collections.abc import Iterator, Sequence
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.rules.buckets.bucket import recounted
 from sos.catalog.rules.buckets.quota import quota_refusal

@@ -10,7 +10,7 @@ inline bodies from its snapshot, and resync neither repairs nor moves the replic
 blob. Ending a hold needs a log entry, so it waits while a majority of the disks is full.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutRow

@@ -1,8 +1,7 @@
 """The rules for blobs: registration, reference counts, holders and the GC watermark. Pure."""
 
+from copy import replace
 from itertools import groupby
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_ENCODED_BODIES
 from sos.catalog.rules.registry import rule_for

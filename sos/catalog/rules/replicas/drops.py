@@ -9,9 +9,9 @@ could list a file that is about to be unlinked.
 """
 
 from collections.abc import Iterable
+from copy import replace
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.registry import rule_for

@@ -4,8 +4,7 @@
 """
 
 from collections.abc import Sequence
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.free_space import EncodingRoom
 from sos.base.limits import OBJECT_BYTES_MAX

@@ -1,6 +1,6 @@
 """The rules for the part of a replica report that concerns encoded blobs and fragments. Pure."""
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.replicas.placement import placement_policy

@@ -1,6 +1,6 @@
 """The rules for the placement policy, and for the rebalancing pass that follows it. Pure."""
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import (

@@ -1,6 +1,6 @@
 """The rules for access keys and accounts. Pure."""
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL_TEAMS

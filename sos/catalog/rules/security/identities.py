@@ -6,9 +6,8 @@ permissions fail.
 """
 
 import hashlib
+from copy import replace
 from typing import Any, Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_TEAMS, LEVEL_TRUSTED_TIME
 from sos.catalog.rules.registry import rule_for

@@ -1,9 +1,8 @@
 """Collects changes of identities into one compare-and-swap command. Pure."""
 
+from copy import replace
 from itertools import islice
 from typing import Any, cast
-
-from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.catalog.rules.security.identities import digest_of_rows

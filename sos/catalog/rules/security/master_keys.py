@@ -10,7 +10,7 @@ The formation record never changes, because new members build their catalogs fro
 secret stays wrapped by the first key, which is not needed once that key is retired.
 """
 
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.catalog.rules.registry import rule_for

@@ -1,10 +1,10 @@
 """The description of a bucket's protection, which every command that moves a bucket uses. Pure."""
 
 from collections.abc import Mapping
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.packing import PackingError, pack, unpack
 from sos.catalog.schema.fields import items

@@ -3,13 +3,13 @@
 Source of the names: S3 User Guide, "Event notification types and destinations".
 """
 
+from copy import replace
 from enum import StrEnum
 from functools import lru_cache
 from typing import Annotated, Final
 from urllib.parse import unquote_plus
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.packing import pack, unpack

@@ -1,9 +1,9 @@
 """The records and commands of the cluster that holds a mirror (docs/internals/catalog.md). Pure."""
 
+from copy import replace
 from typing import Annotated, Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 from sos.base.features import LEVEL_TRUSTED_TIME

@@ -3,9 +3,8 @@
 ``versions`` and ``layout`` describe the notation. ``wrappers`` adds the remaining forms.
 """
 
+from copy import replace
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from sos.base.features import (
     LEVEL_ACCESS_CONTROL,

@@ -3,10 +3,10 @@
 See docs/internals/catalog.md, "Master keys".
 """
 
+from copy import replace
 from typing import Final, NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.catalog.schema.layout import base_codec

@@ -1,8 +1,7 @@
 """Reads and replaces the field of a record that belongs under the master key. Pure."""
 
+from copy import replace
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import WrappedKey
 

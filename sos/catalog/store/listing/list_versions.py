@@ -4,9 +4,8 @@ Most keys have no noncurrent version, so current versions are read in bulk as in
 """
 
 from collections.abc import Iterator
+from copy import replace
 from itertools import islice
-
-from msgspec.structs import replace
 
 from sos.catalog.schema import keys
 from sos.catalog.schema.model import NULL_VERSION, Switch

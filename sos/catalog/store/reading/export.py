@@ -5,10 +5,9 @@ The methods touch the disk, so callers run them in a thread.
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from copy import replace
 from pathlib import Path
 from typing import NamedTuple
-
-from msgspec.structs import replace
 
 from sos.base.errors import CorruptRow
 from sos.catalog.schema import keys, records

@@ -4,11 +4,10 @@ A view must not be held across an await, because it keeps LMDB from reusing old 
 """
 
 from collections.abc import Iterator, Sequence
+from copy import replace
 from itertools import islice
 from types import TracebackType
 from typing import Final, NoReturn, Protocol, cast
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption
 from sos.catalog.schema import keys, records

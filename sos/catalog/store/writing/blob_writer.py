@@ -1,10 +1,9 @@
 """Writes the rows of blobs, inline bodies and missing replicas within one transaction."""
 
 import struct
+from copy import replace
 from functools import cache
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_LARGE_STORES, LEVEL_PAGED_INLINE
 from sos.base.limits import DEDUPE_ENTRIES

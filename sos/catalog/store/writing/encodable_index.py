@@ -4,9 +4,8 @@ The encoder reads only this index, so small, exempt and encoded blobs cost it no
 adds the older blobs, a bounded number in each log entry.
 """
 
+from copy import replace
 from itertools import islice
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_ERASURE
 from sos.catalog.schema import keys, records

@@ -14,10 +14,9 @@ follow one of 1,024 rankings, which bounds the number of sets.
 
 from collections import defaultdict
 from collections.abc import Iterable
+from copy import replace
 from itertools import islice
 from typing import Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.base.features import LEVEL_HOLDER_INDEX, LEVEL_TRANSACTIONS
 from sos.catalog.schema import keys, records

@@ -4,9 +4,8 @@ See docs/internals/catalog.md, "Master keys".
 """
 
 from collections.abc import Iterable, Iterator
+from copy import replace
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper, WrappedKey
 from sos.catalog.rules import view as writes

@@ -7,10 +7,10 @@ it was computed from, so it never overwrites a concurrent change.
 import hashlib
 from collections.abc import Callable
 from contextlib import suppress
+from copy import replace
 from typing import Final, Protocol
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import Conflict
 from sos.base.timing.slowdown import Slowdown

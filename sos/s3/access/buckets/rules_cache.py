@@ -1,10 +1,10 @@
 """A cache of the parsed access settings of buckets."""
 
 from collections.abc import Callable
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import AccountId, BucketRecord, BucketSetting

@@ -8,10 +8,10 @@ does not undo a restriction that was added since, even after the object is delet
 """
 
 from collections.abc import Iterator, Mapping
+from copy import replace
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import NotAllowed
 from sos.catalog.rules.history.last_tags import last_tags

@@ -6,12 +6,12 @@ A policy with an operator that is not in this module's tables is rejected.
 import ipaddress
 import re
 from collections.abc import Callable, Mapping
+from copy import replace
 from datetime import UTC
 from functools import cached_property
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.names.kms_key import name_in_pattern, spellings_of
 from sos.base.names.leading_slash import merge_slashes, names_slash_key, without_leading_slash

@@ -5,9 +5,8 @@ The differences from AWS are listed in docs/reference/minio-server.md, "Policies
 
 import re
 from collections.abc import Iterable, Iterator
+from copy import replace
 from typing import Any, Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.condition_keys import GROUPS, basic_key_type
 from sos.s3.access.actions import ACTIONS, OBJECT

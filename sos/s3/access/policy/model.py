@@ -6,12 +6,12 @@ IAM User Guide, policy evaluation logic.
 """
 
 from collections.abc import Iterable, Mapping
+from copy import replace
 from enum import Enum
 from functools import cached_property
 from typing import Final, NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS, EXPLICIT_ACTIONS
 from sos.catalog.schema.security.condition_keys import (

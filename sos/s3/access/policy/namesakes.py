@@ -6,9 +6,10 @@ subclasses of this module, so the evaluation of other statements costs nothing m
 
 import json
 from collections.abc import Mapping
+from copy import replace
 from functools import lru_cache
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from sos.s3.access.policy.conditions import Condition
 from sos.s3.access.policy.model import Effect, PolicyRequest, Statement

@@ -5,9 +5,8 @@ An issuer such as GitHub signs tokens for anyone, and for any audience.
 
 import re
 from collections.abc import Iterable
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.condition_keys import claim_key, is_claim
 from sos.s3.access.policy.conditions import Condition

@@ -6,9 +6,8 @@ apply, so requests, reports and nodes of release 0.9.0 all see it without a case
 """
 
 import json
+from copy import replace
 from typing import TYPE_CHECKING, Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.security.identities import IdentityKind, IdentityRecord
 

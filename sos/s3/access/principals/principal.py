@@ -1,10 +1,10 @@
 """The sender of a request as policies see it: an account, a user or a role session. Pure."""
 
 from collections.abc import Iterable, Mapping
+from copy import replace
 from functools import cached_property, lru_cache
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.schema.model import NOBODY, AccountId, account_number
 from sos.catalog.schema.security.condition_keys import PRINCIPAL_TAG_PREFIX, RESTRICTING

@@ -1,10 +1,9 @@
 """Builds the principal of a user, an access key or a session from the catalog's records. Pure."""
 
 from collections.abc import Iterable, Iterator
+from copy import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final
-
-from msgspec.structs import replace
 
 from sos.base.names.admin_actions import ADMIN_ACTIONS
 from sos.catalog.schema.model import AccessKeyRecord

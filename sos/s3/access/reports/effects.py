@@ -6,9 +6,8 @@ for the request, so a grant that is reported as void is certainly void.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from copy import replace
 from typing import Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.model import AccessKeyRecord
 from sos.catalog.schema.security.signers import NO_KEY

@@ -2,9 +2,8 @@
 
 import re
 from collections.abc import Mapping
+from copy import replace
 from typing import Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.admin_actions import EXPLICIT_ACTIONS

@@ -5,10 +5,10 @@ neither an anonymous client nor an arbitrary account can use it or any of its ob
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from copy import replace
 from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import NOBODY, AccountId, BucketSetting, ObjectRecord

@@ -6,10 +6,9 @@ caller's favour, so a predicted denial is certain. A prediction never grants any
 """
 
 from collections.abc import Iterator, Mapping
+from copy import replace
 from functools import partial
 from typing import Any, Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
 from sos.catalog.schema.security.condition_keys import ABSENT_KEYS

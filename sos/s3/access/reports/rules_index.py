@@ -3,10 +3,9 @@
 import hashlib
 import json
 from collections import defaultdict
+from copy import replace
 from itertools import filterfalse
 from typing import Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import CONNECTION_KEYS

@@ -1,9 +1,8 @@
 """Operations that read, write, copy and delete objects. Pure."""
 
 from collections.abc import Mapping
+from copy import replace
 from typing import Final, Self
-
-from msgspec.structs import replace
 
 from sos.base.limits import XML_BYTES_MAX
 from sos.catalog.schema.model import (

@@ -18,9 +18,8 @@ follow SOS's rules. A fork does not record its source, so ``list_forks`` fails a
 
 import re
 from collections.abc import Callable
+from copy import replace
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.names.bucket_names import is_bucket_name
 from sos.s3.errors import FeatureNotImplemented, InvalidArgument, InvalidBucketName, NoSuchBucket

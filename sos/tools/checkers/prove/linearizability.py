@@ -6,11 +6,11 @@ any position or timestamp that the server reports.
 
 from collections import deque
 from collections.abc import Iterable, Mapping
+from copy import replace
 from itertools import product
 from math import prod
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import ANY, NONE, READS, UNMET, UNSEEN, Kind, Op, groups
 from sos.tools.checkers.prove.model import (

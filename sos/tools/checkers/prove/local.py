@@ -11,11 +11,11 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
+from copy import replace
 from pathlib import Path
 from typing import Any
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.host.process.child import child_command
 from sos.host.process.running import is_alive, signal_tree

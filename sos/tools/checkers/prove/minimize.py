@@ -1,11 +1,11 @@
 """Shrinks a violation to a short history, and computes the responses that were allowed."""
 
 from collections.abc import Iterator, Sequence
+from copy import replace
 from itertools import combinations, islice, product
 from math import comb
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import NONE, READS, Kind, Op
 from sos.tools.checkers.prove.linearizability import Undecided, find_culprit, noticed_values

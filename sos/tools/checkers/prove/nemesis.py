@@ -8,8 +8,7 @@ import signal
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.tools.checkers.prove import disk
 from sos.tools.checkers.prove.links import LinkFault

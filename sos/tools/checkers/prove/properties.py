@@ -7,10 +7,10 @@ kinds are checked without it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
+from copy import replace
 from enum import Enum
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import (
     NONE,

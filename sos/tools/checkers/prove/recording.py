@@ -10,9 +10,9 @@ import hashlib
 import random
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from copy import replace
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import ANY, NONE, READS, UNSEEN, WRITES, Kind, Op, values_of
 from sos.tools.checkers.prove.model import REFUSALS

@@ -4,9 +4,8 @@
 election. Such writes take effect roughly in call order, so trying that order first is fast.
 """
 
+from copy import replace
 from math import inf
-
-from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import READS, UNSEEN, Op
 from sos.tools.checkers.prove.linearizability import noticed_values, steps_for

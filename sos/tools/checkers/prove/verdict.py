@@ -2,10 +2,10 @@
 
 from collections import Counter
 from collections.abc import Iterable
+from copy import replace
 from enum import Enum
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import NONE, WRITES, Kind, Op, groups
 from sos.tools.checkers.prove.linearizability import Undecided, find_culprit

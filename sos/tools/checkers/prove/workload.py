@@ -5,10 +5,10 @@ import random
 import time
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from copy import replace
 from functools import partial
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from sos.tools.checkers.prove.history import NONE, UNMET, WRITES, Kind, Op, part_name
 from sos.tools.checkers.prove.properties import contradicts_writes

@@ -6,10 +6,9 @@ import tempfile
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
+from copy import replace
 from pathlib import Path
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.admin.client import request_json
 from sos.admin.operations.public import STATUS_PATH

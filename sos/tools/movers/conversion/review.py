@@ -5,10 +5,10 @@ import shlex
 import time
 from collections.abc import Iterable
 from contextlib import suppress
+from copy import replace
 from typing import Final
 
 import msgspec
-from msgspec.structs import replace
 
 from sos.base.errors import SosError, StartRefused
 from sos.minio.volume.drives import is_ordinary_bucket

@@ -4,10 +4,9 @@ import asyncio
 import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import nullcontext
+from copy import replace
 from pathlib import Path
 from typing import Final, NamedTuple
-
-from msgspec.structs import replace
 
 from sos.admin.client import perform
 from sos.admin.operations.declaration import Page

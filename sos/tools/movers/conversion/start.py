@@ -4,12 +4,12 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from copy import replace
 from enum import StrEnum
 from functools import partial
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import FatalStop, StartRefused
 from sos.config.drive_paths import CONVERTED_ELSEWHERE, STORE_NAME, create_inner_store

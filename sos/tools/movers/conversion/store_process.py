@@ -5,11 +5,10 @@ import shutil
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from copy import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base.limits import MIB
 from sos.config.loader import load as load_config

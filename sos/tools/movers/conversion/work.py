@@ -6,10 +6,9 @@ import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
+from copy import replace
 from itertools import islice
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import FatalStop, StartRefused

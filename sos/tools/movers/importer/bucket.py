@@ -2,10 +2,10 @@
 
 import asyncio
 from contextlib import closing
+from copy import replace
 from typing import Final, Protocol, assert_never
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.admin.operations.backups import PAUSE_LIFECYCLE, RESUME_LIFECYCLE, Pause, Resumption
 from sos.admin.operations.buckets import DESCRIBE_BUCKET, SET_QUOTA, ExistingBucket, NewQuota

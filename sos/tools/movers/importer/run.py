@@ -5,8 +5,7 @@ import shlex
 import sqlite3
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, closing
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.admin.client import AdminUnreachable, Answer, perform
 from sos.admin.messages import JsonObject

@@ -1,10 +1,9 @@
 """Finds out, before a bucket restore writes, whether its result would open any access."""
 
 from collections.abc import AsyncIterator, Callable, Iterator
+from copy import replace
 from http import HTTPStatus
 from typing import NamedTuple
-
-from msgspec.structs import replace
 
 from sos.base.errors import StartRefused
 from sos.base.reporting.log_text import printable

@@ -3,9 +3,8 @@
 import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, closing, suppress
+from copy import replace
 from pathlib import Path
-
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption
 from sos.base.failpoints import hit

@@ -8,11 +8,11 @@ history, so it resumes without any state of its own.
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
+from copy import replace
 from itertools import chain
 from pathlib import Path
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import StartRefused
 from sos.base.features import check_level

@@ -6,9 +6,8 @@ backup's time as the creation date, by which a repeated run recognizes the bucke
 
 import asyncio
 from collections.abc import Iterator
+from copy import replace
 from typing import Any, Final, assert_never
-
-from msgspec.structs import replace
 
 from sos.admin.client import perform
 from sos.admin.messages import JsonObject

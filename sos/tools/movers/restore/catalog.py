@@ -5,11 +5,11 @@ The declaration of each table says whether its rows are copied (see ``sos.catalo
 
 import hashlib
 from collections.abc import AsyncIterator, Callable, Iterator, Set
+from copy import replace
 from itertools import groupby
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.failpoints import hit
 from sos.base.features import LEVEL_BASE, check_level, check_version

@@ -10,9 +10,8 @@ accepts no S3 client, ignores that file.
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing
+from copy import replace
 from functools import partial
-
-from msgspec.structs import replace
 
 from sos.admin.client import perform
 from sos.admin.operations.members import SET_ERASURE_AGE, NewErasureAge

@@ -6,8 +6,7 @@ The AWS CLI commands of this module add the grants that were withheld.
 import json
 from collections import defaultdict
 from collections.abc import Iterator
-
-from msgspec.structs import replace
+from copy import replace
 
 from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.base.text.units import format_count

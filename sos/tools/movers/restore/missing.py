@@ -7,13 +7,13 @@ import asyncio
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import closing
+from copy import replace
 from enum import IntEnum
 from functools import partial
 from itertools import chain
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
 from sos.admin.operations.public import STATUS_PATH

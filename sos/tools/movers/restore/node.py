@@ -12,10 +12,10 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import KeyWrapper
 from sos.base.errors import StartRefused

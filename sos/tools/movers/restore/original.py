@@ -1,9 +1,8 @@
 """The bucket that a bucket restore copies, and how the result differs from it."""
 
 from collections.abc import Callable, Iterator, Mapping
+from copy import replace
 from itertools import chain
-
-from msgspec.structs import replace
 
 from sos.base.errors import StartRefused
 from sos.base.names.kms_key import KmsKey

@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from copy import replace
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import Corruption, SosError, StartRefused
 from sos.base.limits import INLINE_BYTES_MAX

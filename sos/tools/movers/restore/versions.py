@@ -7,12 +7,12 @@ run resumes an earlier one, and never replaces or hides a version that a client 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, nullcontext
+from copy import replace
 from functools import partial
 from itertools import islice
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.concurrency import Batcher, batches
 from sos.base.errors import SosError

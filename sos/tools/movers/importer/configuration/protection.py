@@ -1,9 +1,9 @@
 """Describes the protection of a source's bucket, from S3's documents and from what SOS adds."""
 
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.errors import SosError
 from sos.base.packing import PackingError

@@ -3,10 +3,10 @@
 import asyncio
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.timing.clock import SystemClock
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS

@@ -6,10 +6,9 @@ a lifecycle rule could expire more objects. A policy that loses a Deny also lose
 """
 
 from collections.abc import Callable
+from copy import replace
 from functools import partial
 from typing import Final
-
-from msgspec.structs import replace
 
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
 from sos.catalog.schema.buckets.lifecycle import unpack_rules

@@ -4,11 +4,11 @@ import re
 import struct
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from copy import replace
 from typing import Final
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sos.base.crypto.minio_encryption import decrypt_file
 from sos.base.errors import SosError

@@ -5,11 +5,10 @@ import os
 import re
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from copy import replace
 from functools import partial
 from itertools import product
 from pathlib import Path
-
-from msgspec.structs import replace
 
 from sos.base.errors import SosError, StartRefused
 from sos.catalog.schema.buckets.protection import BucketProtection

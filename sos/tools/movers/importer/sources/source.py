@@ -3,9 +3,8 @@
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
+from copy import replace
 from typing import Final, Protocol
-
-from msgspec.structs import replace
 
 from sos.base.names.kms_key import DEFAULT_KMS_KEY
 from sos.catalog.schema.buckets.protection import BucketProtection
