@@ -126,7 +126,7 @@ def test_removing_a_marker_names_the_version_that_becomes_current(catalog):
 
     assert (added.version, added.is_marker, added.is_permanent) == (marker, True, False)
     assert (removed.version, removed.is_marker, removed.is_permanent) == (marker, True, True)
-    assert (added.current, removed.current) == (None, (first, MD5.hex(), 5))
+    assert (added.current, removed.current) == (None, CurrentVersion(first, MD5.hex(), 5))
 
 
 def test_page_never_ends_inside_a_transaction(catalog):
