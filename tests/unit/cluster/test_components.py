@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 
 from sos.base.errors import (
     FatalStop,
-    FeatureNotEnabled,
     MajorityLostWrites,
     OutcomeUnknown,
     Unavailable,
@@ -367,9 +366,7 @@ def _all_counted(_: Sequence[BlobId]) -> bool:
 
 
 def test_replica_that_a_new_member_cannot_fetch_is_reported_missing() -> None:
-    """P12: a new member was never recorded as a holder of the blob. While an older release prevents
-    recording the replica as missing, the report is not confirmed.
-    """
+    """P12: a new member was never recorded as a holder of the blob."""
 
     async def test() -> None:
         proposed: list[ReportHolders] = []
@@ -378,8 +375,6 @@ def test_replica_that_a_new_member_cannot_fetch_is_reported_missing() -> None:
         async def propose(command: Command) -> Result:
             assert isinstance(command, ReportHolders)
             proposed.append(command)
-            if command.lists_lost_as_missing:
-                raise FeatureNotEnabled("an old member")
             return Done()
 
         reports = _reports(propose, are_counted=lambda blobs: not blobs)
@@ -388,8 +383,8 @@ def test_replica_that_a_new_member_cannot_fetch_is_reported_missing() -> None:
         reports.add((BlobId(bytes([1]) * 16),), (), answers.append)
         await _until(lambda: len(answers) == 2)
 
-        assert answers == [False, True]
-        assert [p.lists_lost_as_missing for p in proposed] == [True, False, False]
+        assert answers == [True, True]
+        assert [p.lists_lost_as_missing for p in proposed] == [True, False]
 
     _with_loop(test)
 
