@@ -132,7 +132,7 @@ def test_substitutes_hand_their_replicas_to_the_member_that_returns(cluster):
     node = away.node_id
     away.kill()
     cluster.wait(lambda: cluster.leader() is not None)
-    for number in range(40, 52):
+    for number in range(40, 70):  # With fewer blobs, none may have that member as a target.
         cluster.put(number)
     placement = Placement(cluster.watch.policy, cluster.watch.members)
     expected = {blob: set(placement.targets(blob)) for blob in cluster.holders()}
