@@ -77,14 +77,16 @@ class Fixture:
         def now_s():
             return now_ns() / 1e9
 
-        def now():
-            return datetime.fromtimestamp(now_s(), UTC).replace(tzinfo=None)
+        def now(remove_tzinfo=True):
+            moment = datetime.fromtimestamp(now_s(), UTC)
+            return moment.replace(tzinfo=None) if remove_tzinfo else moment
 
         with (
             mock.patch("time.time_ns", now_ns),
             mock.patch("time.time", now_s),
             mock.patch("time.gmtime", lambda at=None: real_gmtime(at or now_s())),
             mock.patch("botocore.auth.get_current_datetime", now),
+            mock.patch("botocore.crt.auth.get_current_datetime", now),
         ):
             yield {"SOS_TEST_CLOCK_FILE": str(file)}
 
