@@ -104,7 +104,12 @@ def replay(versions, event):
         assert event.current is None
     else:
         current = event.current
-        assert (current.version or NULL_VERSION, False, *current[1:]) == versions[0]
+        assert (
+            current.version or NULL_VERSION,
+            False,
+            current.etag,
+            current.size_bytes,
+        ) == versions[0]
 
 
 @settings(max_examples=100, deadline=None)

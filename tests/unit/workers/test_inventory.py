@@ -357,7 +357,7 @@ def test_interrupted_pass_resumes_and_keeps_its_start_time(bed, restarts):
 
     bed.on_verify = lose_leader
     bed.clock.advance(300)
-    began = (bed.clock.wall_ms(), -inf if restarts else bed.clock.monotonic())
+    began = passes.CompletedPass(bed.clock.wall_ms(), -inf if restarts else bed.clock.monotonic())
     asyncio.run(scenario())
     assert (bed.verified, bed.completed) == ([*map(blob, range(21))], [began])
 

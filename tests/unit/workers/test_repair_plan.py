@@ -37,10 +37,10 @@ def planner_of(*, down=(), full=(), **placement):
 
 @given(blobs, subsets, subsets, subsets, subsets)
 def test_trim_leaves_three_reachable_replicas_that_count(blob, holders, down, out, leaving):
-    kept, dropped = planner_of(down=down, out=out, leaving=leaving).trim(blob, holders)
-    if dropped:
-        assert len(kept) == 3
-        assert set(kept) <= holders - down - out - leaving - set(dropped)
+    trim = planner_of(down=down, out=out, leaving=leaving).trim(blob, holders)
+    if trim.dropped:
+        assert len(trim.kept) == 3
+        assert set(trim.kept) <= holders - down - out - leaving - set(trim.dropped)
 
 
 @given(blobs, subsets.filter(bool), st.integers(1, 6))
@@ -88,8 +88,8 @@ def test_replicas_in_one_zone_spread_when_the_other_returns():
     planner = planner_of(replicas=2, zones=2)
     for blob in BLOBS:
         added = planner.repair_targets(blob, holders)
-        kept, dropped = planner.trim(blob, [*holders, *added])
-        assert (len(other_zone.intersection(kept)), len(dropped)) == (1, 1)
+        trim = planner.trim(blob, [*holders, *added])
+        assert (len(other_zone.intersection(trim.kept)), len(trim.dropped)) == (1, 1)
 
 
 @given(blobs, subsets, subsets, subsets, st.integers(1, 6))

@@ -3,7 +3,7 @@
 import pytest
 
 from sos.catalog.schema.replicas.holder_sets import HolderSet
-from sos.cluster.health.conversion import EncodedSpace
+from sos.cluster.health.conversion import Conversion, EncodedSpace
 from sos.shared.redundancy import Scheme
 
 
@@ -15,7 +15,7 @@ def convert(target, encodable_bytes=0, **room_bytes):
 
 
 def test_encoding_fits_into_the_space_of_the_replicas():
-    assert convert(Scheme(2, 1), 200, a=0, b=0, c=0) == (200, 600, 300, 0)
+    assert convert(Scheme(2, 1), 200, a=0, b=0, c=0) == Conversion(200, 600, 300, 0)
 
 
 @pytest.mark.parametrize(
@@ -28,8 +28,8 @@ def test_encoding_fits_into_the_space_of_the_replicas():
     ],
 )
 def test_replicas_need_room_on_distinct_members(room_bytes, lacking_bytes):
-    assert convert(None, 200, **room_bytes) == (100, 150, 300, lacking_bytes)
+    assert convert(None, 200, **room_bytes) == Conversion(100, 150, 300, lacking_bytes)
 
 
 def test_wider_scheme_needs_room_on_another_member():
-    assert convert(Scheme(2, 2), a=999, b=999, c=999, d=20) == (100, 150, 200, 30)
+    assert convert(Scheme(2, 2), a=999, b=999, c=999, d=20) == Conversion(100, 150, 200, 30)
