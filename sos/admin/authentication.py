@@ -18,7 +18,6 @@ from sos.admin.operations.declaration import AuthPolicy, Barrier, DirectoryAcces
 from sos.admin.signing import (
     ACCESS_KEY_HEADER,
     CHALLENGE_HEADER,
-    SIGNATURE_HEADER,
     Challenges,
     RequestSignature,
 )
@@ -45,9 +44,6 @@ _NO_READ_CREDENTIAL: Final = (
     "a credential is needed under --admin-auth all, for may-stop, and to read a loopback port "
     "under another name than localhost: send the admin token as `Authorization: Bearer TOKEN`, "
     "or sign the request with the root secret key, an administrator's key or the cluster key"
-)
-_OLDER_CLIENT: Final = (
-    "this `sos` is of an older release than the node: use the one that the node runs"
 )
 _REVOKED: Final = (
     "the root key {access_key} is revoked: `sos key rotate-root` makes a new one, with --data DIR "
@@ -165,9 +161,7 @@ class AdminAuthenticator:
     ) -> Caller:
         """Consume the request's challenge and return its signer. Raises: NotAuthenticated."""
         headers = request.headers
-        if CHALLENGE_HEADER not in headers:
-            raise Forbidden(_OLDER_CLIENT if SIGNATURE_HEADER in headers else _NOT_SIGNED)
-        if not self._challenges.is_open(headers[CHALLENGE_HEADER]):
+        if not self._challenges.is_open(headers.get(CHALLENGE_HEADER, "")):
             raise Forbidden(_NOT_SIGNED)
         caller = self._signer(request, policy, source.root_key(), logins)
         if caller is None:

@@ -110,7 +110,7 @@ def test_incompatible_signature_versions_are_reported() -> None:
     headers = {"x-sos-time": "1760000000", "x-sos-signature": "00" * 32}
     answer = Node().answer(Request(method="GET", path="/keys", headers=headers, body=b""))
     assert answer.status == 403
-    assert "older release than the node" in json.loads(answer.body)["error"]
+    assert "not signed" in json.loads(answer.body)["error"]
 
 
 def test_invalid_unicode_is_refused() -> None:
