@@ -24,6 +24,7 @@ from sos.catalog.schema.commands import (
 from sos.catalog.schema.model import AccessKeyId, CopySourceCondition, StoredHeaders, WriteCondition
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.reading.views import View
+from tests.support.catalog.missing_replicas import missing_replica_rows
 from tests.support.samples.catalog import (
     NODES,
     ROOT,
@@ -167,7 +168,7 @@ def check_against_model(view: View, model: Model) -> None:
             len(data),
         )
     for node in NODES[:3]:
-        owed = {row.blob: row.size_bytes for row in view.missing_replica_rows(node, limit=1000)}
+        owed = missing_replica_rows(view, node)
         assert owed == model.owed(node)
         copies = view.member_replicas(node)
         assert copies is not None

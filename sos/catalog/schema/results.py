@@ -300,13 +300,6 @@ class UploadPage(Struct, frozen=True, kw_only=True):
     truncated: bool
 
 
-class MissingReplica(Struct, frozen=True, kw_only=True):
-    """A blob whose replica is missing on a member."""
-
-    blob: BlobId
-    size_bytes: int
-
-
 class ForgottenBlob(Struct, frozen=True, kw_only=True, order=True):
     """A blob that lost its last reference at log ``index``. Nodes delete its file."""
 

@@ -35,14 +35,11 @@ class ReplicaReportQueue:
         *,
         node: NodeId,
         boot: int,
-        are_counted: Callable[[Sequence[BlobId]], bool],
         on_overflow: Callable[[], None],
         last_sequence: Callable[[], int],
     ) -> None:
         """Create the queue.
 
-        - ``are_counted``: whether the catalog lists every given blob as held or missing on this
-          node.
         - ``on_overflow``: called when the queue overflows, after which only a full inventory
           comparison can correct the catalog.
         - ``last_sequence``: the sequence number of this node's latest report in the catalog.
@@ -52,7 +49,6 @@ class ReplicaReportQueue:
         self._boot = boot
         self._is_boot_report_due = False
         self._sequence = boot << _COUNTER_BITS
-        self._are_counted = are_counted
         self._on_overflow = on_overflow
         self._last_sequence = last_sequence
         # For each blob, the applied index at which its file was found, or None if the file is lost.
@@ -164,6 +160,5 @@ class ReplicaReportQueue:
             sequence=self._sequence,
             gained=tuple(gained),
             lost=lost,
-            lists_lost_as_missing=not checked_index and not self._are_counted(lost),
             checked_index=checked_index,
         )

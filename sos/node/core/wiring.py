@@ -17,7 +17,7 @@ from sos.base.timing.slowdown import Slowdown
 from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.codec import decode_formation, encode_command, has_long_report
 from sos.catalog.schema.fields import ID_BYTES
-from sos.catalog.schema.model import BlobId, NodeId
+from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.cluster.bootstrap.identity import DataDirectory, Formed
 from sos.cluster.health.disk_latency import MeasuredDisk
@@ -372,7 +372,6 @@ def _build_replication(given: CoreResources, jobs: Jobs, consensus: Consensus) -
             consensus.core_proposals.propose,
             node=node,
             boot=identity.boot,
-            are_counted=partial(_are_replicas_recorded, store, node),
             on_overflow=inventory.invalidate,
             last_sequence=partial(_last_report_sequence, store, node),
         ),
@@ -692,13 +691,6 @@ class _Events(RaftListener):
 
     def is_slow_to_apply(self, payload: bytes) -> bool:
         return has_long_report(payload)
-
-
-def _are_replicas_recorded(store: CatalogStore, node: NodeId, blobs: Sequence[BlobId]) -> bool:
-    if not blobs:
-        return True
-    with store.view() as view:
-        return all(view.is_counted(node, blob) for blob in blobs)
 
 
 def _last_report_sequence(store: CatalogStore, node: NodeId) -> int:

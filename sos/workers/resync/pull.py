@@ -169,9 +169,7 @@ class Puller:
         unrecoverable = await self._unrecoverable(wanted) if download else frozenset()
         # Report only the losses that the catalog does not know yet. Every retry of lost blobs would
         # otherwise write them all to the log again.
-        unrecorded = self._access.peek(
-            partial(_not_known_missing, self._self_id, sorted(unrecoverable))
-        )
+        unrecorded = self._access.peek(partial(_listed_on, self._self_id, sorted(unrecoverable)))
         if recorded := sorted(unrecoverable.difference(unrecorded)):
             yield Outcomes([Pulled(blob, is_here=False) for blob in recorded])
         pulling = _PullState(
@@ -403,7 +401,7 @@ class Puller:
         # On a full disk the same blobs fail every time, and repeated log entries would use up the
         # remaining space.
         if lost and not self._files.has_room():
-            lost = self._access.peek(partial(_not_known_missing, self._self_id, lost))
+            lost = sorted(self._access.peek(partial(_listed_on, self._self_id, lost)))
         gained = [blob for blob, is_here in reported if is_here and blob in referenced]
         if not download:
             # Most verifications confirm the catalog, and need no log entry.
@@ -437,11 +435,6 @@ def _deleted_among(blobs: Sequence[BlobId], view: View) -> list[BlobId]:
 
 def _listed_on(node: NodeId, blobs: Sequence[BlobId], view: View) -> set[BlobId]:
     return {blob for blob in blobs if node in view.holders(blob)}
-
-
-def _not_known_missing(node: NodeId, blobs: Sequence[BlobId], view: View) -> list[BlobId]:
-    """Return the blobs for which a report of their loss on ``node`` would change the catalog."""
-    return [blob for blob in blobs if node in view.holders(blob) or not view.is_counted(node, blob)]
 
 
 def _referenced_among(blobs: Sequence[BlobId]) -> Callable[[View], list[_Referenced]]:

@@ -152,5 +152,5 @@ def test_either_release_repairs_the_other_until_the_level_is_raised(tmp_path):
             Bucket=BUCKET, Key="0", Body=upgrade.objects["0"]
         )
         with catalog_view(first) as view:
-            assert not view.lists_missing_replicas()
+            assert view.has_holder_index()
         check_all(cluster, upgrade.objects)

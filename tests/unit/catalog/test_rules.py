@@ -35,6 +35,7 @@ from sos.catalog.schema.model import (
     WriteCondition,
 )
 from sos.catalog.schema.results import DeletedMany, Done, Rejection
+from tests.support.catalog.missing_replicas import missing_replica_rows
 from tests.support.samples.catalog import (
     CHECKSUM,
     COMMANDS,
@@ -365,7 +366,7 @@ def test_a_late_report_of_a_node_changes_nothing(catalog: Catalog) -> None:
     assert (lost, late) == (Done(), Done(existed=False))
     with catalog.store.view() as view:
         assert view.holders(blob_id(1)) == NODES[1:3]
-        assert [row.blob for row in view.missing_replica_rows(node)] == [blob_id(1)]
+        assert list(missing_replica_rows(view, node)) == [blob_id(1)]
 
 
 def test_reports_update_the_missing_replica_list(catalog: Catalog) -> None:
@@ -378,7 +379,7 @@ def test_reports_update_the_missing_replica_list(catalog: Catalog) -> None:
             copies = view.member_replicas(node)
             assert copies is not None
             return (
-                [row.blob for row in view.missing_replica_rows(node)],
+                list(missing_replica_rows(view, node)),
                 copies.blobs_missing,
                 copies.bytes_missing,
             )
@@ -423,7 +424,7 @@ def test_blob_that_a_new_member_could_not_fetch_is_recorded_as_missing(tmp_path:
         with catalog.store.view() as view:
             copies = view.member_replicas(node)
             assert copies is not None
-            seen.append((view.is_counted(node, blob_id(1)), copies.blobs_missing))
+            seen.append((blob_id(1) in missing_replica_rows(view, node), copies.blobs_missing))
 
     assert seen == [(False, 0), (True, 1), (True, 1)]
 

@@ -31,7 +31,7 @@ from sos.catalog.schema.codec import decode_result, encode_command, encode_entry
 from sos.catalog.schema.commands import Command, CreateBucket, Operation, ReportHolders
 from sos.catalog.schema.model import BucketRecord, NodeId, Removal, Stored
 from sos.catalog.schema.records import decode_inline, encode_inline, seal
-from sos.catalog.schema.results import ForgottenBlob, MemberList, MissingReplica, Rejection
+from sos.catalog.schema.results import ForgottenBlob, MemberList, Rejection
 from sos.catalog.store.catalog_store import (
     CatalogStore,
     check_snapshot,
@@ -44,6 +44,7 @@ from sos.catalog.store.writing.blob_writer import BlobRowWriter
 from sos.catalog.store.writing.writer import RowWriter
 from sos.node.core.watchdogs import GatewayWatchdog
 from sos.workers.gc import _unreferenced
+from tests.support.catalog.missing_replicas import missing_replica_rows
 from tests.support.faults import tmpfs
 from tests.support.faults.calls import failing, failing_for
 from tests.support.faults.capabilities import needs
@@ -394,7 +395,7 @@ def test_members_entries_put_a_list_in_force(path: Path) -> None:
     ]
     run(store, log, put("c", blob_body(3, NODES[:2])))
     with store.view() as view:
-        assert view.missing_replica_rows(NODES[2]) == []
+        assert missing_replica_rows(view, NODES[2]) == {}
         assert view.member_replicas(NODES[2]) is None
         copies = view.member_replicas(NODES[3])
         assert copies is not None
@@ -465,14 +466,14 @@ def test_long_missing_replica_list_is_deleted_incrementally(path: Path) -> None:
     other.apply(entries)  # The grouping into transactions must not matter.
 
     with one.view() as view:
-        left = len(view.missing_replica_rows(NODES[2], limit=count))
+        left = len(missing_replica_rows(view, NODES[2]))
         assert 0 < left < count - 256
     entries = [log.entry(put(f"l{number}", inline_body(count + number))) for number in range(1, 4)]
     for entry in entries:
         one.apply([entry])
     other.apply(entries)
     with one.view() as view, other.view() as other_view:
-        assert view.missing_replica_rows(NODES[2]) == []
+        assert missing_replica_rows(view, NODES[2]) == {}
         assert view.digests() == other_view.digests()
         assert view.scan_digest() == view.digests().record_sum
 
@@ -486,21 +487,19 @@ def test_missing_and_forgotten_blobs_are_read_in_pages(path: Path) -> None:
     run(store, log, *[put(f"k{number}", blob_body(number, NODES[:2])) for number in numbers])
 
     with store.view() as view:
-        owed: list[MissingReplica] = []
-        while page := view.missing_replica_rows(NODES[2], owed[-1].blob if owed else b"", 3):
-            owed += page
+        owed = missing_replica_rows(view, NODES[2])
         blobs = view.blobs(limit=4)
         blobs += view.blobs(blobs[-1].blob, limit=4)
         assert view.blobs(blobs[-1].blob) == []
-        assert view.missing_replica_rows(NODES[0]) == []
+        assert missing_replica_rows(view, NODES[0]) == {}
     run(store, log, *[delete(f"k{number}") for number in numbers])
     with store.view() as view:
         forgotten: list[ForgottenBlob] = []
         while rows := view.forgotten(forgotten[-1] if forgotten else None, 3):
             forgotten += rows
-        assert view.missing_replica_rows(NODES[2]) == []
+        assert missing_replica_rows(view, NODES[2]) == {}
 
-    assert [row.blob for row in owed] == [blob_id(number) for number in numbers]
+    assert list(owed) == [blob_id(number) for number in numbers]
     assert [record.blob for record in blobs] == [blob_id(number) for number in numbers]
     assert [row.blob for row in forgotten] == [blob_id(number) for number in numbers]
 
@@ -907,7 +906,11 @@ def test_searches_in_other_tables_tolerate_a_corrupt_inline_body(path: Path) -> 
     assert isinstance(run(store, log, put("last"))[0], Stored)
 
     with store.view() as view:
-        assert (view.blobs(), view.missing_replica_rows(NODES[0]), view.forgotten()) == ([], [], [])
+        assert (view.blobs(), missing_replica_rows(view, NODES[0]), view.forgotten()) == (
+            [],
+            {},
+            [],
+        )
         assert view.holders(blob_id(2)) == ()
         for search in (lambda: view.blob(blob_id(2)), view.scan_digest):
             with pytest.raises(Corruption):
@@ -924,7 +927,7 @@ def test_blob_file_lookup_tolerates_a_corrupt_inline_body(path: Path) -> None:
     run(store, log, ReportHolders(node=NODES[0], sequence=1, gained=(), lost=(forgotten,)))
 
     with store.view() as view:
-        assert view.is_counted(NODES[0], forgotten)
+        assert not view.has_blob_file(forgotten)
         assert _unreferenced(view, [forgotten]) == (view.applied_index, [forgotten])
 
 
@@ -1098,7 +1101,6 @@ def test_pages_at_the_end_of_the_database_end(path: Path) -> None:
 
     with store.view() as view:
         assert view.blobs(b"\xff" * 16) == []
-        assert view.missing_replica_rows(NODES[2], b"\xff" * 16) == []
         assert view.forgotten(ForgottenBlob(index=2**63, blob=blob_id(1))) == []
         assert view.list_keys(2**63, limit=10).objects == []
         assert view.digests().kept == ()

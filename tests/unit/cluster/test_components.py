@@ -3,7 +3,7 @@ messages.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -361,34 +361,6 @@ def test_replica_reports_from_a_restored_backup_are_recorded() -> None:
     _with_loop(test)
 
 
-def _all_counted(_: Sequence[BlobId]) -> bool:
-    return True
-
-
-def test_replica_that_a_new_member_cannot_fetch_is_reported_missing() -> None:
-    """P12: a new member was never recorded as a holder of the blob."""
-
-    async def test() -> None:
-        proposed: list[ReportHolders] = []
-        answers: list[bool] = []
-
-        async def propose(command: Command) -> Result:
-            assert isinstance(command, ReportHolders)
-            proposed.append(command)
-            return Done()
-
-        reports = _reports(propose, are_counted=lambda blobs: not blobs)
-        reports.add((), (BlobId(bytes(16)),), answers.append)
-        await _until(lambda: len(answers) == 1)
-        reports.add((BlobId(bytes([1]) * 16),), (), answers.append)
-        await _until(lambda: len(answers) == 2)
-
-        assert answers == [True, True]
-        assert [p.lists_lost_as_missing for p in proposed] == [True, False]
-
-    _with_loop(test)
-
-
 def _no_overflow() -> None:
     raise AssertionError("nothing was left out")
 
@@ -397,7 +369,6 @@ def _reports(
     propose: Callable[[Command], Awaitable[Result]],
     *,
     boot: int = 1,
-    are_counted: Callable[[Sequence[BlobId]], bool] = _all_counted,
     on_overflow: Callable[[], None] = _no_overflow,
     last_sequence: Callable[[], int] = int,
 ) -> ReplicaReportQueue:
@@ -405,7 +376,6 @@ def _reports(
         propose,
         node=N1,
         boot=boot,
-        are_counted=are_counted,
         on_overflow=on_overflow,
         last_sequence=last_sequence,
     )

@@ -18,8 +18,7 @@ class ReportHolders(Struct, frozen=True, kw_only=True):
     sequence: int
     gained: tuple[BlobId, ...]
     lost: tuple[BlobId, ...]
-    # Record a lost blob as missing even if the node never held it. A new member reports in this
-    # way the blobs that it could not fetch.
+    # Record a lost blob as missing even if the node never held it. Only stored entries set this.
     lists_lost_as_missing: bool = False
     # The index that the node had applied before it checked the gained files, or 0 in a cluster that
     # never had a placement policy. A report with an index implies ``lists_lost_as_missing``.

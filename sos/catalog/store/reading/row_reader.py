@@ -148,10 +148,6 @@ class RowReader:
         row = self.read_row(keys.COUNTING_KEY, records.decode_number_and_bytes)
         return None if row is None else (UploadId(row[1]), row[0])
 
-    def has_uploads(self) -> bool:
-        """Return whether any multipart upload is unfinished."""
-        return next(self.scan_rows(keys.UPLOAD, keys.UPLOAD), None) is not None
-
     def object(self, bucket_id: int, key: str) -> ObjectRecord | None:
         """Return the current version of ``key``."""
         return self.read_row(keys.object_key(bucket_id, key.encode()), records.decode_object)
@@ -351,11 +347,6 @@ class RowReader:
     def holder_index(self) -> HolderIndexState | None:
         """Return the state of the index of blobs by holder set, or None if there is no index."""
         return self.get(HOLDER_INDEX, None)
-
-    def lists_missing_replicas(self) -> bool:
-        """Return whether members have a row for each missing replica, as before level 10."""
-        state = self.holder_index()
-        return state is None or not (state.is_partial or state.counts_missing(self.level()))
 
     def discarded_lists(self) -> tuple[NodeId, ...]:
         """Return the nodes whose missing-replica rows are void and are still being deleted."""

@@ -29,7 +29,6 @@ from sos.catalog.schema.results import (
     Digests,
     ForgottenBlob,
     KeyPage,
-    MissingReplica,
     UploadPage,
     VersionPage,
     VersionPosition,
@@ -220,40 +219,6 @@ class View(RowReader):
         """Return whether parts or abandoned uploads wait for later entries to release them."""
         tables = (keys.RELEASING, keys.ABANDONED)
         return any(next(self.scan_rows(table, table), None) is not None for table in tables)
-
-    def is_counted(self, node: NodeId, blob: BlobId) -> bool:
-        """Return whether ``blob`` is recorded as held by or missing on ``node``, or need not be."""
-        record = self.blob_file(blob)
-        if record is None or node in record.holders:
-            return True
-        is_member = any(member.node == node for member in self.members())
-        return (
-            not is_member
-            or self.has_missing_replica_row(node, blob)
-            or not self.lists_missing_replicas()
-        )
-
-    def has_missing_replica_row(self, node: NodeId, blob: BlobId) -> bool:
-        """Return whether ``blob`` is among the missing replicas of ``node``."""
-        is_listed = (
-            self.read_row(keys.missing_replica_key(node, blob), records.decode_missing_replica)
-            is not None
-        )
-        return is_listed and self.lists_missing_replicas()
-
-    def missing_replica_rows(
-        self, node: NodeId, after: bytes = b"", limit: int = 1000
-    ) -> list[MissingReplica]:
-        """Return the missing replicas of ``node`` with ids above ``after``, in order."""
-        page: list[MissingReplica] = []
-        table = keys.missing_replica_prefix(node)
-        for row_key, value in self.scan_rows(table, table + _past(after)):
-            if len(page) >= limit:
-                break
-            size_bytes = records.decode_missing_replica(row_key, value)
-            page.append(MissingReplica(blob=BlobId(row_key[-_ID_BYTES:]), size_bytes=size_bytes))
-        # Once the rows are no longer kept, later entries delete the remaining rows.
-        return page if page and self.lists_missing_replicas() else []
 
     def has_holder_index(self) -> bool:
         """Return whether the index by holder set exists and covers every blob."""

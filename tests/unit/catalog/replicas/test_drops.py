@@ -11,6 +11,7 @@ from sos.catalog.schema.replicas.drop_tables import DropProgress
 from sos.catalog.schema.replicas.drops import ClearDropped, DropReplicas, Surplus
 from sos.catalog.schema.replicas.placement import SetReplicas
 from sos.catalog.store.reading.drops import list_dropped
+from tests.support.catalog.missing_replicas import missing_replica_rows
 from tests.support.samples.catalog import NODES, blob_body, blob_id, delete, member, put, run
 from tests.support.samples.uploads import open_catalog
 
@@ -111,7 +112,7 @@ def test_refused_gain_is_a_missing_replica_under_full_replication(catalog):
     catalog.do(SetReplicas(replicas=None))
     gain(catalog, C)
     with catalog.store.view() as view:
-        assert view.has_missing_replica_row(C, BLOB)
+        assert BLOB in missing_replica_rows(view, C)
 
 
 def test_late_clear_leaves_the_fence(catalog):

@@ -24,6 +24,7 @@ from sos.catalog.store.reading.views import View
 from sos.catalog.store.writing import holder_index
 from sos.catalog.store.writing.writer import RowWriter
 from sos.cluster.recovery.excluded_blobs import count_excluded_blobs
+from tests.support.catalog.missing_replicas import missing_replica_rows
 from tests.support.samples.catalog import (
     NODES,
     blob_body,
@@ -107,7 +108,7 @@ def test_full_replication_has_no_index_below_level_10(catalog):
 
     with catalog.store.view() as view:
         assert view.holder_index() is None
-        assert len(view.missing_replica_rows(C)) == 3
+        assert len(missing_replica_rows(view, C)) == 3
     assert counters(catalog) == {}
 
 
@@ -146,9 +147,8 @@ def test_number_of_replicas_discards_the_lists_of_missing_replicas(catalog):
     catalog.check()
     with catalog.store.view() as view:
         assert view.discarded_lists() == (C,), "the rows are deleted over several entries"
-        assert view.missing_replica_rows(A) == view.missing_replica_rows(C) == []
+        assert missing_replica_rows(view, A) == missing_replica_rows(view, C) == {}
         assert view.member_replicas(C).blobs_missing == 0
-        assert view.is_counted(A, blob_id(1))
     catalog.do(NO_OP)
     with catalog.store.view() as view:
         assert list(view.scan_rows(keys.MISSING_REPLICA, keys.MISSING_REPLICA)) == []
@@ -162,7 +162,7 @@ def test_return_to_all_starts_with_empty_lists(catalog):
     store(catalog, [1000], (A, B))
 
     with catalog.store.view() as view:
-        assert [missing.blob for missing in view.missing_replica_rows(C)] == [blob_id(1000)]
+        assert list(missing_replica_rows(view, C)) == [blob_id(1000)]
         assert view.member_replicas(C).blobs_missing == 1
 
 
