@@ -276,11 +276,10 @@ class RaftSettings(Struct, frozen=True, kw_only=True):
 
 
 class PeerStatus(Struct, frozen=True, kw_only=True):
-    """This node's view of one peer. Only a leader knows ``match_index`` and ``heard_s_ago``."""
+    """This node's view of one peer. Only a leader knows ``match_index``."""
 
     node: NodeId
     voter: bool
     learner: bool
     connected: bool
     match_index: int | None
-    heard_s_ago: float | None

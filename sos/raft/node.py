@@ -361,7 +361,6 @@ class RaftNode:
                 learner=node in membership.learners,
                 connected=engine.is_connected(node),
                 match_index=engine.match_index(node) if is_leader else None,
-                heard_s_ago=engine.heard_s_ago(node) if is_leader else None,
             )
             for node in sorted((membership.effective.nodes | membership.learners) - {self.self_id})
         )

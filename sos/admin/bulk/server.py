@@ -77,13 +77,6 @@ class BulkCall:
         self._check()
         return item
 
-    async def receive_message(self) -> Message:
-        """Return the next item. Raises: ValueError unless it is a message."""
-        item = await self.receive()
-        if not isinstance(item, list):
-            raise ValueError("the request lacks a message")
-        return item
-
     async def send_message(self, message: Message) -> None:
         await self._send(Kind.MESSAGE, pack(message))
 

@@ -115,6 +115,3 @@ class InventoryCursor:
                 raise Unavailable("the inventory is not in ascending order")
             self._ids.extend(page)
             self._has_more = len(self._ids) == _PAGE_IDS
-
-    async def absent(self, blobs: Sequence[BlobId]) -> list[BlobId]:
-        return [blob for blob in blobs if not await self.has(blob)]

@@ -221,12 +221,6 @@ class BlobFile:
         """Start reading and verifying block ``index`` in a thread."""
         return self._threads.submit(self._opened.read_block, index)
 
-    async def read_block(self, index: int) -> memoryview:
-        """Read and verify block ``index``. Raises: Corruption."""
-        if self._opened.only_block is not None:
-            return self._opened.only_block
-        return await self.start_read(index)
-
     async def read_blocks(self, first: int, stop: int) -> AsyncGenerator[memoryview]:
         """Yield the verified blocks ``[first, stop)``. Raises: Corruption.
 

@@ -128,18 +128,6 @@ def forbid_later_fields(*classes: type) -> None:
             )
 
 
-def declared_levels(annotation: object) -> dict[str, int]:
-    """Return the level of each later field and enum member in a type, by "Class.name"."""
-    found: dict[str, int] = {}
-    for cls in classes_in(annotation):
-        if issubclass(cls, StoredEnum):
-            levels = {member.name: member.level for member in cls if member.level > FROZEN_LEVEL}
-        else:
-            levels = field_levels(cls) if is_record_type(cls) else {}
-        found |= {f"{cls.__name__}.{name}": level for name, level in levels.items()}
-    return found
-
-
 def classes_in(annotation: object) -> Iterator[type]:
     """Yield the record types and enums that a type contains at any depth, with repetitions."""
     if isinstance(annotation, type) and issubclass(annotation, Enum):

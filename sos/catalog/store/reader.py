@@ -41,9 +41,6 @@ class ViewBehind(SosError):
 class ViewSource(Protocol):
     """What a gateway needs of its node's catalog. ``CatalogReader`` describes the methods."""
 
-    @property
-    def generation(self) -> int: ...
-
     def view(self, index: int = 0, generation: int = 0) -> View: ...
 
     def allows_long_views(self) -> bool: ...
@@ -74,10 +71,6 @@ class StoreReader:
 
     def __init__(self, directory: str | Path) -> None:
         self._real_path = os.path.realpath(directory)
-
-    @property
-    def generation(self) -> int:
-        return self._store().generation
 
     def view(self, index: int = 0, generation: int = 0) -> View:
         view = self._store().view()

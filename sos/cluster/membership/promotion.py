@@ -88,8 +88,6 @@ class LeaderView(Struct, frozen=True, kw_only=True):
     # until a probe has failed.
     unreached: Mapping[NodeId, str] = {}
     match_index: Mapping[NodeId, int] = {}  # Covers members and learners.
-    # The applied index that each node last reported.
-    applied_index: Mapping[NodeId, int] = {}
     in_sync: frozenset[NodeId] = frozenset()
     # Members that still lack erasure fragments. ``in_sync`` covers only replicas.
     awaiting_fragments: frozenset[NodeId] = frozenset()

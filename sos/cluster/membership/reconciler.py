@@ -147,9 +147,6 @@ class MembershipReconciler:
             match_index={
                 NodeId(peer.node): peer.match_index or 0 for peer in raft.peers() if peer.connected
             },
-            applied_index={
-                node: report.applied_index for node, report in reports.items() if report is not None
-            },
             in_sync=frozenset(view.node for view in views if self._resync.is_in_sync(view)),
             disk_stalled=frozenset(view.node for view in views if view.has_stalled_disk),
             awaiting_fragments=frozenset(filter(self._awaits_fragments, present)),

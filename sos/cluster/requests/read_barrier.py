@@ -55,10 +55,6 @@ class Barriers:
             index, _, done = heapq.heappop(self._waiting)
             done(index)
 
-    @property
-    def waiting(self) -> int:
-        return len(self._waiting)
-
 
 def _ignore(seconds: float) -> None:
     """Discard a measurement while no metric is registered."""

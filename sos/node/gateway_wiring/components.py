@@ -95,7 +95,6 @@ class Gateway(Struct, frozen=True, kw_only=True):
     members: MemberAddresses
     files: BlobFiles
     peers: PeerClient
-    peer_server: PeerServer
     blob_reader: BlobReader
     peer_rows: PeerRows
     notices: ReplicaReporter
@@ -208,7 +207,6 @@ async def open_gateway(
         members=base.members,
         files=base.files,
         peers=base.peers,
-        peer_server=peer_server,
         blob_reader=blob_reader,
         peer_rows=base.peer_rows,
         notices=notices,

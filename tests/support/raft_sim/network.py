@@ -13,7 +13,6 @@ from typing import Protocol
 from tests.support.raft_sim.world import World
 
 DEAD_S = 2.0  # Each side closes a connection after this much silence.
-PING_S = 0.5
 REDIAL_S = 0.2
 
 

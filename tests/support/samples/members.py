@@ -1,12 +1,7 @@
 """Sample members, as a gateway sees them."""
 
-from types import SimpleNamespace
-from typing import cast
-
 from sos.catalog.schema.model import NodeId
-from sos.link.client import CoreLink
-from sos.link.protocol import MemberState, NodeState
-from sos.service.replicas.peers import MemberAddresses
+from sos.link.protocol import MemberState
 
 
 def member(node: NodeId) -> MemberState:
@@ -19,9 +14,3 @@ def member(node: NodeId) -> MemberState:
         s3_address=f"{name}:3",
         is_reachable=True,
     )
-
-
-def addresses_of(*nodes: NodeId) -> MemberAddresses:
-    """Return an address lookup for a fixed member list."""
-    link = SimpleNamespace(state=NodeState(members=tuple(map(member, nodes))))
-    return MemberAddresses(cast(CoreLink, link))

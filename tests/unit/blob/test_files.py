@@ -526,7 +526,7 @@ def test_files_quarantined_by_an_older_release_are_found(tmp_path: Path) -> None
 
     async def first_block(one: StoredBlob) -> bytes:
         async with await bed.files.open_any(one.blob_id, crc64=one.crc64, index=0) as file:
-            return bytes(await file.read_block(0))
+            return bytes(await file.start_read(0))
 
     bed.run(bed.files.renumber_quarantined())
 
