@@ -29,8 +29,8 @@ _STALL_S_MAX: Final = 600.0
 @contextmanager
 def ready_store(
     paths: Sequence[str], config: Config, flags: Mapping[str, str]
-) -> Iterator[tuple[PrivateStore, str]]:
-    """Yield the store and its cluster's id once every drive has joined. Raises: StartRefused."""
+) -> Iterator[tuple[PrivateStore, ClusterStatus]]:
+    """Yield the store and its status once every drive has joined. Raises: StartRefused."""
     private = _private_config(config)
 
     def load(path: str) -> Config:
@@ -42,7 +42,7 @@ def ready_store(
     process = start_child(run, "sos.store")
     with closing(PrivateStore(process, private.admin.listen, _STALL_S_MAX)) as store:
         status = asyncio.run(store.wait(partial(_remaining_start, len(paths))))
-        yield store, status.cluster_id
+        yield store, status
 
 
 @contextmanager

@@ -70,11 +70,12 @@ class Conversion:
             obstacles = conversion_obstacles(request, survey, self._record, self._watch.activity_ns)
             self._check_findings(survey.findings, obstacles)
             record = self._begin(survey)
-            with ready_store(request.stores, self._config, self._port_flags) as (store, cluster_id):
-                self._copy(store, survey)
+            with ready_store(request.stores, self._config, self._port_flags) as (store, status):
+                assert status.level is not None
+                self._copy(store, status.level, survey)
             self._check_findings(survey.findings, [*unaccepted_losses(request, survey.findings)])
             self._watch.wait_briefly()
-            self._finish(survey, record, cluster_id)
+            self._finish(survey, record, status.cluster_id)
             self._conclude(survey.findings)
 
     def _check_findings(self, findings: Findings, obstacles: Sequence[str]) -> None:
@@ -112,11 +113,12 @@ class Conversion:
             state.write_record(record, volume)
         return record
 
-    def _copy(self, store: PrivateStore, survey: Survey) -> None:
+    def _copy(self, store: PrivateStore, level: int, survey: Survey) -> None:
         """Run the import, and add the losses that only it can find, such as a damaged body."""
         source = self._source.selection(survey.buckets, has_objects=True)
         options = replace(
             IMPORT_OPTIONS,
+            level=level,
             skip_unreadable=self._request.accept_loss,
             version_map=state.own_files(self._first_volume) / state.VERSION_MAP_NAME,
         )

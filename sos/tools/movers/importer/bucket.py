@@ -245,7 +245,8 @@ class BucketImport:
         if not self._job.options.event_rules or settings.event_rules is None:
             return ()
         webhooks = (await self._job.admin(LIST_WEBHOOKS, NoArguments())).webhooks
-        return carried_rules(settings.event_rules, [row.name for row in webhooks], self._report)
+        names = [row.name for row in webhooks]
+        return carried_rules(settings.event_rules, names, self._job.options.level, self._report)
 
     async def _store_event_rules(self, rules: tuple[NotificationRule, ...]) -> None:
         outcome = await self._put_event_rules(rules)

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from sos.base.features import LEVEL
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
 
 OBJECT_ACLS: Final = "object_acls"
@@ -37,6 +38,7 @@ class Options(Struct, frozen=True, kw_only=True):
     parallel: int = 32
     minio_policies: bool = False
     event_rules: bool = False  # No flag: only the conversion of a MinIO volume sets it.
+    level: int = LEVEL  # No flag: the store's feature level, which limits those rules.
     skip_unreadable: bool = False
     drops_leading_slash: bool = False
     version_map: Path | None = None

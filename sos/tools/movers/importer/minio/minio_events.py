@@ -19,9 +19,9 @@ _REMOVAL: Final = "remove the rule in MinIO with `mc event rm` and the flags tha
 
 
 def carried_rules(
-    document: Reply, webhooks: Collection[str], report: BucketReport
+    document: Reply, webhooks: Collection[str], level: int, report: BucketReport
 ) -> tuple[NotificationRule, ...]:
-    """Return the rules whose target is one of ``webhooks``, and report each other rule."""
+    """Return the rules for ``webhooks`` that work at ``level``, and report each other rule."""
     try:
         elements = document.xml(_ROOT).findall("*")
     except S3ClientError:
@@ -33,6 +33,7 @@ def carried_rules(
         try:
             _check_target(arn, webhooks)
             rule, silent_types = _parse_rule(element)
+            _check_level(rule, level)
         except ValueError as error:
             report.problem(Kind.SETTING, f"the event rule for {arn!r} is not carried over: {error}")
             continue
@@ -52,6 +53,15 @@ def _check_target(arn: str, webhooks: Collection[str]) -> None:
         )
     if minio_webhook_name(*target) not in webhooks:
         raise ValueError(f"its target is not declared; set {_variables(*target)}, or {_REMOVAL}")
+
+
+def _check_level(rule: NotificationRule, level: int) -> None:
+    """Raises: ValueError, with the remedy."""
+    if rule.content_level() > level:
+        raise ValueError(
+            f"it selects Post without Put, which needs feature level {rule.content_level()}; once"
+            " SOS serves, run `sos cluster raise-level`, and add the rule again"
+        )
 
 
 def _variables(target_id: str, kind: str) -> str:
