@@ -2,7 +2,8 @@
 
 Each node counts its own monotonic running time, and reports it to its peers. The count is in a
 file, because an entry in the log would need the new level. It starts again when the node sees an
-older release, or when an older release has started on its directory (see ``Identity.first_boot``).
+older release, when an older release has started on its directory (see ``Identity.first_boot``), or
+when a member is rebuilt.
 """
 
 import asyncio
@@ -96,6 +97,7 @@ class UpgradeTimer:
         self._level = gate.applied_level()
         self._saved_s = file.read() if self._is_counting else 0
         self._began_at_s = clock.monotonic() - self._saved_s
+        self._members = raft.members
         self._log_end = raft.log_end
         self._saving: asyncio.Future[None] | None = None
 
@@ -105,14 +107,23 @@ class UpgradeTimer:
 
     @property
     def running_s(self) -> int:
-        """How long this node has run this release since it last saw an older one.
+        """How long this node has run this release since its count last started again.
 
         It is 0 once the catalog has this release's level.
         """
         return int(self._clock.monotonic() - self._began_at_s) if self._is_counting else 0
 
+    @property
+    def _has_lost_member(self) -> bool:
+        """Whether a member was dropped since the last update, without being decommissioned.
+
+        Such a member is rebuilt and starts at zero, but it is not listed until it has caught up.
+        """
+        listed = self._raft.members.nodes
+        return any(not row.leaving and row.node not in listed for row in self._members.members)
+
     def update(self) -> None:
-        """Start again if an older release is known, and save the count. Call before each report."""
+        """Start again if necessary, and save the count. Call before each report."""
         if self._level == LEVEL:
             return
         previous = self._level
@@ -120,8 +131,10 @@ class UpgradeTimer:
         if LEVEL_SERVED_MIN <= previous < self._level:
             log.warning("cluster.level.raised", previous=previous, to=self._level)
         nodes = {*self._raft.members.nodes, *self._connected()}
-        if previous < LEVEL_SERVED_MIN or self._peers.lowest_reported_level(nodes) < LEVEL:
+        sees_older = self._peers.lowest_reported_level(nodes) < LEVEL
+        if previous < LEVEL_SERVED_MIN or sees_older or self._has_lost_member:
             self._began_at_s = self._clock.monotonic()
+        self._members = self._raft.members
         # The log is on the same disk, so that disk is awake just after the log has grown.
         is_disk_awake = not self._may_disk_sleep or self._raft.log_end != self._log_end
         self._log_end = self._raft.log_end
@@ -136,13 +149,13 @@ class UpgradeTimer:
         """
         if not self._is_counting or self._gate.raisable_level() is None:
             return None
-        times_s = []
+        times_s = [0 if self._has_lost_member else self.running_s]
         for node in self._raft.members.nodes:
             report = self._peers.report(NodeId(node))
             if report is None or report.level < LEVEL:
                 return None
             times_s.append(report.release_time_s)
-        return max(round(self._window_s) - min(times_s, default=0), 0)
+        return max(round(self._window_s) - min(times_s), 0)
 
     def due_raise(self, view: View, time: ClusterTime | None) -> Iterator[RaiseLevel]:
         """Yield the leader's command once the time is up."""

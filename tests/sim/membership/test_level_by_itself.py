@@ -83,6 +83,22 @@ def test_level_waits_for_a_disconnected_member(cluster):
     assert cluster.levels_after(20.0) == {LEVEL}
 
 
+def test_level_waits_for_a_member_that_is_rebuilt(cluster):
+    cluster.world.run_for(20.0)
+    wiped = cluster.machines["n3"]
+    wiped.kill()
+    assert cluster.levels_after(WINDOW_S) == {LEVEL_SERVED_MIN}
+
+    wiped.wipe()
+    wiped.start()
+    assert cluster.world.wait_for(lambda: len(cluster.listed()) == 2, 60.0, step_s=0.001)
+    cluster.heal({"n1", "n2"})  # This prolongs the time in which the member is not listed.
+    cluster.world.run_for(10.0)
+    cluster.heal()
+    assert cluster.levels_after(WINDOW_S - 20.0) == {LEVEL_SERVED_MIN}
+    assert cluster.levels_after(WINDOW_S) == {LEVEL}
+
+
 def test_count_starts_again_when_an_older_release_appears(cluster, monkeypatch):
     cluster.world.run_for(50.0)
     old = cluster.machines["n2"].member
