@@ -1,5 +1,9 @@
 """The archives of `release_fixtures.py`, by name. A name begins with its release."""
 
+from functools import partial
+
+import _fixture_states as states
+import _fixture_volumes as volumes
 from _fixture_contents import BLOB, put, record_buckets, write_basics, write_features
 from _fixture_journals import record_journals
 from _fixture_workshop import COMMITS, Workshop
@@ -10,6 +14,8 @@ from tests.support.cluster.nodes import TestNode
 from tests.support.cluster.objects import catalog_view
 from tests.support.cluster.operator import s3_client
 from tests.support.release.fixtures import STORED_HOST, WAIT_S
+
+_POINTS = ("import.stored", "convert.before_finish")
 
 
 def single_node(workshop: Workshop) -> None:
@@ -70,4 +76,30 @@ def _pull_mirror(workshop: Workshop, node: TestNode) -> None:
             ask("app", "s3", "get_object", {"Bucket": "pulled", "Key": name})
 
 
-MAKERS = dict.fromkeys(COMMITS, single_node)
+MAKERS = {
+    **dict.fromkeys(COMMITS, single_node),
+    **dict.fromkeys(("0.3.0-cluster", "0.6.0-cluster", "0.8.0-cluster"), states.killed_cluster),
+    "0.5.0-disks": states.blob_disks,
+    "0.5.0-passphrases": states.passphrases,
+    "0.6.0-drives": states.drives,
+    "0.6.0-mirror": states.mirror,
+    "0.6.0-policies": states.policies,
+    "0.6.0-minio-policy": states.minio_policy,
+    "0.7.0-tasks": states.unfinished_tasks,
+    "0.8.0-failover": states.failover,
+    "0.8.0-fast-clock": states.fast_clock,
+    "0.8.0-scan-and-hold": states.scan_and_hold,
+    "0.8.0-torn": states.torn_catalog,
+    "0.7.0-volume": volumes.rich,
+    "0.7.0-volume-4": partial(volumes.rich, drive_count=4),
+    "0.7.0-volume-carried": partial(volumes.rich, is_wholly_carried=True),
+    "0.7.0-volume-changed": volumes.changed_on_both_sides,
+    "0.7.0-volume-ignored": volumes.ignored_writes,
+    "0.7.0-volume-small": volumes.small,
+    **{f"0.7.0-volume-{point}": partial(volumes.interrupted, point=point) for point in _POINTS},
+    **{f"0.7.0-volume-4-{point}": partial(volumes.missed_end, point=point) for point in _POINTS},
+    "0.8.0-volume-ldap": volumes.ldap,
+    "0.8.0-volume-4-ldap": partial(volumes.ldap, drive_count=4),
+    "0.8.0-volume-region": volumes.stored_region,
+    "0.8.0-volume-small": volumes.small,
+}

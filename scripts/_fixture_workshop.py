@@ -1,5 +1,6 @@
 """Runs the source of a release, records its answers, and packs the files that it wrote."""
 
+import hashlib
 import json
 import subprocess
 import sys
@@ -18,7 +19,7 @@ from tests.support.cluster.nodes import (
     Cluster,
     TestNode,
 )
-from tests.support.cluster.releases import checkout
+from tests.support.cluster.releases import unpack_package
 from tests.support.release.features import run_sos
 from tests.support.release.fixtures import (
     ARCHIVES,
@@ -62,10 +63,14 @@ class Workshop:
         self.tree = self.scratch / "release"
         self.directory.mkdir()
         self.tree.mkdir(parents=True)
-        checkout(COMMITS[release], self.tree)
+        unpack_package(COMMITS[release], self.tree)
+        for module in self.tree.rglob("*.py"):
+            for call, equivalent in _REPLACEMENTS.items():
+                module.write_bytes(module.read_bytes().replace(call, equivalent))
         self.credentials = {"root": [ROOT_ACCESS_KEY, ROOT_SECRET_KEY], "anonymous": ["", ""]}
         self.manifest: dict[str, Any] = {
             "release": release,
+            "directory": str(self.directory),
             "has_master_key": self.since("0.4.0"),
             "credentials": self.credentials,
             "answers": {},
@@ -80,8 +85,7 @@ class Workshop:
         variables = {"SOS_MASTER_KEY": MASTER_KEY} if self.manifest["has_master_key"] else {}
         if self.since("0.6.0"):
             variables |= QUICK_UNLINKS
-        if directory is None:
-            self.manifest["nodes"] = count
+        self.manifest.setdefault("nodes", count)
         with Cluster(directory or self.directory, count=count, environment=variables) as cluster:
             seeds = ",".join(f"{n.name}={STORED_HOST}:{n.node_port}" for n in cluster.nodes)
             for node in cluster.nodes:
@@ -127,18 +131,39 @@ class Workshop:
         with Questioner(node, self.credentials) as questioner:
             yield ask
 
+    def expect_bodies(self, section: str, bucket: str, bodies: dict[str, bytes]) -> None:
+        """Record objects that the release has stored, but has had no chance to serve."""
+        self.manifest["answers"].setdefault(section, []).extend(
+            [
+                ["root", "s3", "get_object", {"Bucket": bucket, "Key": key}],
+                {"Body": hashlib.sha256(body).hexdigest()},
+            ]
+            for key, body in bodies.items()
+        )
+
+    @contextmanager
+    def node(self, *flags: str, **variables: str) -> Iterator[TestNode]:
+        """Yield a running single node for the archive. It is killed at the end."""
+        with self.cluster() as cluster:
+            (node,) = cluster.nodes
+            node.flags += flags
+            node.environment = variables
+            self.start(cluster)
+            yield node
+
     def pack(self, name: str) -> Path:
         self.manifest["made_s"] = round(time.time())
         (self.directory / "manifest.json").write_text(json.dumps(self.manifest, indent=1))
         archive = ARCHIVES / f"{name}.tar.xz"
-        entries = sorted(path.name for path in self.directory.iterdir() if path.suffix != ".log")
         for path in self.directory.rglob("*"):
-            if path.is_symlink() or path.is_socket():  # Both belong to a running node.
+            if path.is_symlink() or path.is_socket() or path.name == "log" or path.suffix == ".log":
                 path.unlink()
+        entries = sorted(path.name for path in self.directory.iterdir())
         subprocess.run(
             [
                 *("tar", "--create", "--file", archive, "--use-compress-program", "xz -9e"),
                 *("--sparse", "--hole-detection=raw", "--sort=name"),
+                *("--format=posix", "--pax-option=delete=atime,delete=ctime"),
                 *("--owner=0", "--group=0", "--numeric-owner", *entries),
             ],
             cwd=self.directory,

@@ -20,7 +20,7 @@ from tests.support.chaos.cluster import CREDENTIALS
 from tests.support.cluster.membership import run_sos
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import request
-from tests.support.cluster.releases import RELEASE_0_7_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.faults.capabilities import CHILD_JAIL, needs
 from tests.support.faults.hard_disk import FLUSH_S
 from tests.support.faults.slow_disks import slow_volume_supply
@@ -143,7 +143,7 @@ async def leader_dies(store):
 
 
 async def upgrade_with_power_cuts(store):
-    """All nodes lose power after each upgrade, and after the raised level turns checkpoints on."""
+    """All nodes lose power after each upgrade, and after the level is raised."""
 
     def upgrade(node):
         assert store.cluster.stop_node(node, deadline_s=WAIT_S) == 0
@@ -151,8 +151,7 @@ async def upgrade_with_power_cuts(store):
         store.cluster.start_node(node)
         store.cluster.wait_ready(deadline_s=WAIT_S)
 
-    def turn_checkpoints_on():
-        assert not any(map(records, store.nodes))
+    def raise_level():
         raised = run_sos("cluster", "raise-level", "--yes", "--data", str(store.nodes[0].data))
         assert raised.returncode == 0, raised.stdout + raised.stderr
         store.cluster.wait(
@@ -160,7 +159,7 @@ async def upgrade_with_power_cuts(store):
         )
 
     store.set_flush_s(0.03)
-    for step in (*(partial(upgrade, node) for node in store.nodes), turn_checkpoints_on):
+    for step in (*(partial(upgrade, node) for node in store.nodes), raise_level):
         loads = store.traffic(store.nodes)
         async with running(*loads):
             await asyncio.to_thread(step)
@@ -262,7 +261,7 @@ def test_power_cuts_between_checkpoints_keep_acknowledged_writes(tmp_path):
 
 
 def test_rolling_upgrade_with_power_cuts_keeps_acknowledged_writes(tmp_path):
-    play_in_jail(upgrade_with_power_cuts, tmp_path, checkout(RELEASE_0_7_0, tmp_path))
+    play_in_jail(upgrade_with_power_cuts, tmp_path, checkout(RELEASE_0_9_0, tmp_path))
 
 
 if __name__ == "__main__":

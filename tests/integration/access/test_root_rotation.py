@@ -5,7 +5,7 @@ import shutil
 from sos.config import root_keys_file
 from tests.support.cluster.access_keys import FIRST, client, rotate, run
 from tests.support.cluster.admin_requests import post
-from tests.support.cluster.nodes import CLUSTER_KEY, Cluster
+from tests.support.cluster.nodes import CLUSTER_KEY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.operator import run_process
 from tests.support.s3.boto3_calls import denied
 
@@ -105,3 +105,19 @@ def test_rotation_reaches_stopped_wiped_and_joining_nodes(tmp_path):
         cluster.wait_ready(deadline_s=60)
         wait_for_file(cluster, [n2], third)
         assert "core.root_keys.former" in n2.log_path.read_text()
+
+
+def test_lost_member_can_be_removed_while_root_is_revoked(tmp_path):
+    with Cluster(tmp_path) as cluster:
+        node, _, lost = cluster.nodes
+        cluster.start()
+        cluster.wait_in_sync()
+        assert run(node, f"key delete {ROOT_ACCESS_KEY} --yes --data {node.data}").exit_code == 0
+        lost.kill()
+        cluster.wait_ready(cluster.nodes[:2])
+        assert run(node, "member remove n3", SOS_ROOT_SECRET_KEY=ROOT_SECRET_KEY).exit_code == 1
+
+        removed = run(node, f"member remove n3 --data {node.data}")
+
+        assert removed.exit_code == 0, removed.output
+        assert rotate(node, f"--data {node.data}").access_key != ROOT_ACCESS_KEY

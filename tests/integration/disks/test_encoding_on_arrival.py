@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.fragments import WAIT_S
-from tests.support.cluster.nodes import REPOSITORY, ROOT_ACCESS_KEY, ROOT_SECRET_KEY
+from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
 from tests.support.cluster.objects import MIB, content, until
 from tests.support.cluster.operator import s3_client
 from tests.support.release.erasure_drills import fragments_of
@@ -31,7 +31,7 @@ def is_encoded_on_arrival(s3, node):
 
 
 def test_new_drives_need_no_step(machine):
-    with running_drives(machine, REPOSITORY) as drives:
+    with running_drives(machine) as drives:
         node = drives.nodes[0]
         s3 = s3_client(node)
         s3.create_bucket(Bucket="photos")

@@ -3,7 +3,6 @@
 import os
 import re
 import subprocess
-from contextlib import chdir
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,6 @@ from sos.host.storage.volumes import volume_of
 from tests.support.cluster.disks import assert_writes_end
 from tests.support.cluster.drives import WAIT_S, Machine, check, write
 from tests.support.cluster.objects import until
-from tests.support.cluster.releases import RELEASE_0_8_0, checkout
 from tests.support.faults.capabilities import needs, run_in_jail
 from tests.support.faults.drives import Condition, btrfs_drive, drive_supply
 from tests.support.faults.tmpfs import small_disk
@@ -143,22 +141,24 @@ def test_idle_store_notices_a_failed_btrfs_disk(tmp_path, role):
     run_in_jail(fail_an_idle_btrfs_disk, tmp_path, role)
 
 
-def upgrade_and_downgrade(directory, old):
+def lose_the_probe_files(directory):
     machine = Machine(Path(directory), 1)
     with btrfs_drive(machine.directory / "pool") as drive:
         data, disk = machine.drives = [drive.path / "data", drive.path / "disk"]
         disk.mkdir()
         words = ("serve", data, "--blob-dir", disk)
         files = (data / "blobs" / PROBE_FILE, disk / PROBE_FILE)
-        with chdir(old), machine.running(*words):
+        with machine.running(*words):
             machine.wait_ready(1)
             write(machine)
+        for file in files:
+            file.unlink(missing_ok=True)
         with machine.running(*words):
             until(lambda: all(map(Path.exists, files)), "a probe file on each disk", WAIT_S)
         verified = machine.sos("verify", str(data))
         assert verified.returncode == 0, verified.stdout + verified.stderr
         assert "probe" not in verified.stdout
-        with chdir(old), machine.running(*words):
+        with machine.running(*words):
             machine.wait_ready(1)
             check(machine)
 
@@ -166,9 +166,8 @@ def upgrade_and_downgrade(directory, old):
 @needs("btrfs")
 @pytest.mark.long
 @pytest.mark.timeout(400)
-def test_directories_of_0_8_0_get_the_file_and_0_8_0_accepts_it(tmp_path, tmp_path_factory):
-    old = checkout(RELEASE_0_8_0, tmp_path_factory.mktemp("old"))
-    run_in_jail(upgrade_and_downgrade, tmp_path, old)
+def test_directories_without_the_file_get_it(tmp_path):
+    run_in_jail(lose_the_probe_files, tmp_path)
 
 
 @needs("tmpfs")

@@ -2,13 +2,13 @@
 
 import shutil
 import subprocess
-from contextlib import chdir, contextmanager
+from contextlib import contextmanager
 
 import pytest
 
 from tests.support.cluster.drives import Machine, check, failed_start, write
-from tests.support.cluster.releases import RELEASE_0_7_0, checkout
 from tests.support.faults.capabilities import needs
+from tests.support.release.fixtures import edit_document
 
 pytestmark = [
     needs("ext4"),  # Its probe mounts a FUSE file system.
@@ -37,14 +37,15 @@ def mounted(directory, inodes):
         subprocess.run(["umount", "--lazy", directory / "pool"], check=True)
 
 
-@pytest.mark.parametrize("release", [None, RELEASE_0_7_0])
-def test_only_member_restarts_but_its_copy_needs_rejoin(machine, tmp_path_factory, release):
+@pytest.mark.parametrize("has_location", [True, False])
+def test_only_member_restarts_but_its_copy_needs_rejoin(machine, has_location):
     (data,) = machine.drives
     copy = data.with_name("copy")
-    build = checkout(release, tmp_path_factory.mktemp("old")) if release else "."
-    with mounted(machine.directory, "devino-hash"), chdir(build), machine.running():
+    with mounted(machine.directory, "devino-hash"), machine.running():
         machine.wait_ready(1)
         write(machine)
+        if not has_location:  # 0.7.0 and older did not record it.
+            edit_document(data / "identity", lambda document: document.pop("location"))
         inode = (data / "identity").stat().st_ino
     with mounted(machine.directory, "passthrough"):
         assert (data / "identity").stat().st_ino != inode

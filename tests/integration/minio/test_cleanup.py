@@ -3,11 +3,6 @@
 import os
 import shutil
 
-import pytest
-
-from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.releases import RELEASE_0_7_0
-from tests.support.faults.points import armed
 from tests.support.s3.conversion import (
     Server,
     add_identities,
@@ -24,20 +19,16 @@ from tests.support.s3.minio_cleanup import (
     assert_import_deletes_nothing,
     cleanup,
     converted,
+    killed_cleanup,
     remaining,
 )
-from tests.support.s3.minio_volumes import content, fill_rich
+from tests.support.s3.minio_volumes import fill_rich
 
 FOREIGN = (
     *("notes.txt", "dumps/monday.sql", "My Documents/cv.pdf", "Scans/a.pdf", "minio/config"),
     *("photos/2021/wedding.jpg", "photos/cat/by-hand.txt", "photos/caf\udce9\n.txt"),
     ".minio.sys/config/notes.json",
 )
-
-
-def killed_cleanup(data, deletions):
-    point = armed(f"cleanup.deleted=kill:{deletions}")
-    cleanup(data, code=-9, SOS_TEST_MODE="1", SOS_FAILPOINTS=point)
 
 
 def test_foreign_files_are_named_and_survive_an_interrupted_cleanup(tmp_path):
@@ -93,13 +84,12 @@ def test_later_writes_of_minio_are_kept_and_minio_still_serves_them(tmp_path):
     assert "`mv" not in server.refusal()
 
 
-@pytest.mark.parametrize("release", [None, RELEASE_0_7_0], ids=["current", "0.7.0"])
-def test_an_import_from_an_emptied_minio_deletes_no_converted_object(tmp_path, release):
-    server, data = converted(tmp_path, release=release)
+def test_an_import_from_an_emptied_minio_deletes_no_converted_object(tmp_path):
+    server, data = converted(tmp_path)
     with server.serving() as s3:
         assert_import_deletes_nothing(tmp_path / "first", s3, data)
         for flags in (["--dry-run"], []):
-            assert ("take a new backup" in cleanup(data, *flags)) == (release is not None)
+            assert "take a new backup" not in cleanup(data, *flags)
         saved = sos("backup", "create", tmp_path / "backup", "--data", data, "--no-encryption")
         assert saved.returncode == 0, saved.stderr
 
@@ -126,43 +116,7 @@ def test_nothing_is_deleted_while_the_store_lacks_its_data(tmp_path):
     assert minio_files([data]) == before
 
 
-def test_a_volume_that_0_7_0_converted_is_compared_with_the_store(tmp_path):
-    def put(s3, key, size_bytes):
-        s3.put_object(Bucket="plain", Key=key, Body=content(size_bytes))
-
-    def fill(store):
-        s3 = store.client()
-        s3.create_bucket(Bucket="plain")
-        for key in ("same", "new-in-sos", "new-in-minio", "tagged", "deleted"):
-            put(s3, key, 200_000)
-
-    def write(store):
-        put(store.client(), "new-in-minio", 7)
-        tags = {"TagSet": [{"Key": "added", "Value": "later"}]}
-        store.client().put_object_tagging(Bucket="plain", Key="tagged", Tagging=tags)
-
-    server, data = converted(tmp_path, fill, RELEASE_0_7_0)
-    stopped_volume(tmp_path, write)
-    server.tree = tmp_path  # The release is linked there.
-    with server.serving("--ignore-minio-writes") as s3:
-        put(s3, "new-in-sos", 8)
-        s3.delete_object(Bucket="plain", Key="deleted")
-    readme = data / ".sos/.conversion/README"
-    assert "rm -rf" in readme.read_text()
-    assert "start `sos minio server`" in cleanup(data, code=2)
-    server.tree = REPOSITORY
-    with server.serving():
-        assert "rm -rf" not in readme.read_text()
-        killed_cleanup(data, 1)
-        listed = cleanup(data)
-    kept = ["deleted", "new-in-minio", "new-in-sos", "tagged"]
-    assert sorted(os.listdir(data / "plain")) == kept
-    assert all(path in listed for path in remaining(data) if path.startswith("plain/"))
-    assert (data / ".minio.sys/format.json").exists()
-
-
-@pytest.mark.parametrize("release", [None, RELEASE_0_7_0], ids=["current", "0.7.0"])
-def test_a_volume_that_was_wholly_carried_is_wholly_freed(tmp_path, release):
+def test_a_volume_that_was_wholly_carried_is_wholly_freed(tmp_path):
     def fill(store):
         fill_rich(store)
         add_identities(store, tmp_path)
@@ -171,7 +125,7 @@ def test_a_volume_that_was_wholly_carried_is_wholly_freed(tmp_path, release):
         (found,) = s3.list_multipart_uploads(Bucket="plain", Prefix=upload["Key"])["Uploads"]
         s3.abort_multipart_upload(**upload, UploadId=found["UploadId"])
 
-    server, data = converted(tmp_path, fill, release)
+    server, data = converted(tmp_path, fill)
     written = stopped_volume(tmp_path, lambda _: None)  # MinIO only reads.
     with server.serving() as s3:
         listed = cleanup(data)

@@ -14,7 +14,7 @@ from sos.admin.client import request_json
 from sos.net.address import Address
 from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import until
-from tests.support.cluster.releases import RELEASE_0_6_0, RELEASE_0_7_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.faults.points import armed
 from tests.support.s3.conversion import (
     Server,
@@ -222,15 +222,13 @@ def test_a_drive_of_a_converted_store_can_be_replaced(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("converter", [None, RELEASE_0_7_0], ids=["current", "0.7.0"])
-def test_a_drive_that_missed_the_end_does_not_repeat_the_conversion(tmp_path, converter):
+def test_a_drive_that_missed_the_end_does_not_repeat_the_conversion(tmp_path):
     def fill(store):
         fill_small(store)
         write_dog(store)
 
     written = stopped_volume(tmp_path, fill, drive_count=4)
     server = Server(tmp_path, written.drives)
-    server.tree = checkout(converter, tmp_path) if converter else REPOSITORY
     late = written.drives[3]
     with server.paused("import.stored") as (process, _):
         process.kill()
@@ -242,7 +240,6 @@ def test_a_drive_that_missed_the_end_does_not_repeat_the_conversion(tmp_path, co
         s3.delete_object(Bucket="photos", Key="dog", VersionId=dog)
     late.rename(tmp_path / "mount point")
     (tmp_path / "unmounted").rename(late)
-    server.tree = REPOSITORY
     with server.serving() as s3:
         assert keys(s3) == ["cat", "cat"]
         until((late / ".sos/.conversion/README").exists, "the drive has the results", 90)
@@ -286,9 +283,9 @@ def test_a_converted_store_grows_and_names_its_drives_as_they_were_given(tmp_pat
     assert f"{drives[1]} does not exist" in server.log
 
 
-def test_a_store_of_0_6_0_opens_as_before_even_beside_files_of_minio(tmp_path):
+def test_a_store_of_0_9_0_opens_as_before_even_beside_files_of_minio(tmp_path):
     server = Server(tmp_path, [data := tmp_path / "data"])
-    server.tree = checkout(RELEASE_0_6_0, tmp_path)
+    server.tree = checkout(RELEASE_0_9_0, tmp_path)
     with server.serving() as s3:
         fill_small(server.store)
         served = record(s3)

@@ -3,7 +3,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.releases import RELEASE_0_6_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.cluster.webhooks import Receiver
 from tests.support.moves.chain import Original
 from tests.support.moves.observer import observe
@@ -32,7 +32,7 @@ def original(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def released_original(tmp_path_factory):
-    program = checkout(RELEASE_0_6_0, tmp_path_factory.mktemp("release"))
+    program = checkout(RELEASE_0_9_0, tmp_path_factory.mktemp("release"))
     with _built_by(program, tmp_path_factory.mktemp("released")) as built:
         yield built
 

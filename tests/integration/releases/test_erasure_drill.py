@@ -15,9 +15,9 @@ from tests.support.cluster.fragments import (
 from tests.support.cluster.master_keys import NEW_KEY, keys_of
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
 from tests.support.cluster.objects import have_equal_digests, referenced_blobs, until
-from tests.support.cluster.operator import refusal, run_json, s3_client
+from tests.support.cluster.operator import run_json, s3_client
 from tests.support.cluster.past_states import run_task, take_snapshot
-from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.cluster.restores import admin_of, back_up, sos_json
 from tests.support.release.drills import (
     BUCKETS,
@@ -40,7 +40,7 @@ from tests.support.release.erasure_drills import (
 
 
 def upgrade(cluster):
-    """Fill the buckets under 0.5.0, and upgrade one node at a time. Return the buckets' state."""
+    """Fill the buckets under 0.9.0, and upgrade one node at a time. Return the buckets' state."""
     first = cluster.nodes[0]
     set_replicas(first, 2)
     until(lambda: keys_of(first).get("current"), "the master key is in use", WAIT_S)
@@ -49,10 +49,8 @@ def upgrade(cluster):
         s3.create_bucket(Bucket=bucket)
     s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
     expected = {bucket: fill(s3, bucket, "released") for bucket in BUCKETS}
-    for node in cluster.nodes[:-1]:
+    for node in cluster.nodes:
         restart(cluster, node)
-        assert "upgrade" in refusal(node, "cluster", "set", "erasure", "2+1", "--yes").lower()
-    restart(cluster, cluster.nodes[-1])
     return expected
 
 
@@ -98,7 +96,7 @@ def lose_and_restore_a_snapshots_blob(cluster, backup):
 @pytest.mark.timeout(1800)
 def test_encoded_blobs_survive_every_maintenance_operation(tmp_path):
     (tmp_path / "old").mkdir()
-    old, backup = checkout(RELEASE_0_5_0, tmp_path / "old"), tmp_path / "backup"
+    old, backup = checkout(RELEASE_0_9_0, tmp_path / "old"), tmp_path / "backup"
     with Cluster(tmp_path, environment=QUICK_UNLINKS) as cluster:
         first = cluster.nodes[0]
         for node in cluster.nodes:

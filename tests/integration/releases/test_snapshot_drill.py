@@ -8,7 +8,7 @@ from tests.support.cluster.disks import WAIT_S, blob_names, unmount, wait_state
 from tests.support.cluster.encryption import SSE_S3
 from tests.support.cluster.master_keys import NEW_ID, NEW_KEY, keys_of
 from tests.support.cluster.nodes import MASTER_KEY, Cluster
-from tests.support.cluster.objects import have_equal_digests, request, until
+from tests.support.cluster.objects import have_equal_digests, until
 from tests.support.cluster.operator import s3_client
 from tests.support.cluster.past_states import (
     run_task,
@@ -16,7 +16,7 @@ from tests.support.cluster.past_states import (
     take_snapshot,
     write_generation,
 )
-from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
 from tests.support.release.drills import (
     BUCKETS,
@@ -32,7 +32,7 @@ from tests.support.release.drills import (
 
 
 def upgrade(cluster):
-    """Fill the buckets under 0.5.0, and upgrade one node at a time."""
+    """Fill the buckets under 0.9.0, and upgrade one node at a time."""
     first = cluster.nodes[0]
     set_replicas(first, 2)
     until(lambda: keys_of(first).get("current"), "the master key is in use", WAIT_S)
@@ -42,19 +42,8 @@ def upgrade(cluster):
     s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
     for bucket in BUCKETS:
         write_generation(s3, bucket, "released", **SSE_S3)
-    for node in cluster.nodes[:-1]:
+    for node in cluster.nodes:
         restart(cluster, node)
-        for method, query in (
-            ("PUT", "name=early&sos-snapshots="),
-            ("PUT", "keep-s=3600&sos-history="),
-            ("PUT", "every-s=3600&keep=2&sos-schedule="),
-            ("POST", "sos-fork=&target=early"),
-        ):
-            assert request(node, method, "/plain", query=query).status == 501, query
-            # The older release must not take the request for another operation.
-            assert request(cluster.nodes[-1], method, "/plain", query=query).status in (412, 501)
-        assert node.status()["level"] == 9
-    restart(cluster, cluster.nodes[-1])
 
 
 def make_history(node):
@@ -90,7 +79,7 @@ def lose_a_disk(cluster):
 @pytest.mark.timeout(1200)
 def test_snapshots_survive_every_maintenance_operation(tmp_path):
     (tmp_path / "old").mkdir()
-    old, backup = checkout(RELEASE_0_5_0, tmp_path / "old"), tmp_path / "backup"
+    old, backup = checkout(RELEASE_0_9_0, tmp_path / "old"), tmp_path / "backup"
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes:
             node.program = old

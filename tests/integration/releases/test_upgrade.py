@@ -1,4 +1,4 @@
-"""A rolling upgrade from the first and the previous release, and a downgrade, under load.
+"""A rolling upgrade from the previous release, and a downgrade, under load.
 
 ``tests/upgrade/previous`` names the version and commit of the previous release. The tests are
 skipped if git or the commit is unavailable, as in a shallow clone.
@@ -34,25 +34,19 @@ from tests.support.cluster.objects import (
     put_ok,
     request,
 )
-from tests.support.cluster.releases import RELEASE_0_1_0, RELEASE_0_6_0, RELEASE_0_7_0, checkout
+from tests.support.cluster.releases import checkout
 
 PREVIOUS = Path(__file__).parents[2] / "upgrade" / "previous"
 PREVIOUS_VERSION, PREVIOUS_COMMIT = PREVIOUS.read_text().split()
-COMMITS = {
-    "0.1.0": RELEASE_0_1_0,
-    "0.6.0": RELEASE_0_6_0,
-    "0.7.0": RELEASE_0_7_0,
-    PREVIOUS_VERSION: PREVIOUS_COMMIT,
-}
 NEXT = LEVEL + 1  # The level of the next release.
 SIZES = (200, 30 * KIB)  # An inline body and a blob.
 PERIOD_S = 0.08  # Each write is read through three nodes while the load continues.
 
 
 @pytest.fixture
-def previous(version: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with the code of the release ``version``."""
-    return checkout(COMMITS[version], tmp_path_factory.mktemp("previous"))
+def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A directory with the code of the previous release."""
+    return checkout(PREVIOUS_COMMIT, tmp_path_factory.mktemp("previous"))
 
 
 class Load:
@@ -97,10 +91,9 @@ class Load:
 class Rolling:
     """Replaces nodes one at a time, following the procedure in docs/operating/upgrades.md."""
 
-    def __init__(self, cluster: Cluster, load: Load, old_version: str) -> None:
+    def __init__(self, cluster: Cluster, load: Load) -> None:
         self._cluster = cluster
         self._load = load
-        self._old_version = old_version
         self._checked: set[str] = set()
 
     def replace(self, node: TestNode, program: Path) -> None:
@@ -108,8 +101,6 @@ class Rolling:
         cluster = self._cluster
         assert cluster.stop_node(node) == 0
         node.program = program
-        if self._old_version == "0.1.0":  # Requiring TLS would rule out the downgrade.
-            node.environment = {"SOS_NODE_TLS": "off"} if program == REPOSITORY else {}
         cluster.start_node(node)
         cluster.wait_ready([node])
         self.wait_versions()
@@ -118,7 +109,7 @@ class Rolling:
     def wait_versions(self) -> None:
         """Wait until every member is in sync and every status shows the running versions."""
         expected = {
-            node.name: __version__ if node.program == REPOSITORY else self._old_version
+            node.name: __version__ if node.program == REPOSITORY else PREVIOUS_VERSION
             for node in self._cluster.nodes
         }
 
@@ -169,8 +160,7 @@ def _use_both_releases(cluster: Cluster) -> None:
 
 @pytest.mark.timeout(300)  # The test restarts nodes six times in sequence.
 @pytest.mark.long
-@pytest.mark.parametrize("version", COMMITS)
-def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path, version: str) -> None:
+def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
     """P1, P2: three nodes are upgraded and downgraded one by one, and retries hide every outage."""
     with Cluster(tmp_path) as cluster:
         for node in cluster.nodes:
@@ -178,7 +168,7 @@ def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path, version: str
         cluster.start()
         make_bucket(cluster.nodes[0])
         load = Load(cluster.nodes)
-        rolling = Rolling(cluster, load, version)
+        rolling = Rolling(cluster, load)
         rolling.wait_versions()
 
         with load.running():

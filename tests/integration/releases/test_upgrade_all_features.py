@@ -1,10 +1,9 @@
-"""A rolling upgrade under load, with data of every feature of 0.2.0.
+"""A rolling upgrade from 0.9.0 under load, with every kind of S3 data.
 
 The test sees only what users and other nodes see, so it does not depend on the source layout.
 """
 
 import json
-import re
 import sys
 import time
 from contextlib import closing
@@ -13,15 +12,7 @@ import pytest
 
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import check_digests
-from tests.support.cluster.releases import (
-    RELEASE_0_2_0,
-    RELEASE_0_5_0,
-    RELEASE_0_6_0,
-    RELEASE_0_7_0,
-    RELEASE_0_8_0,
-    RELEASE_0_9_0,
-    checkout,
-)
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.release.features import Clients, Dataset, admin, run_sos
 from tests.support.release.load import LOAD_BUCKET, under_load
 
@@ -76,15 +67,9 @@ def wait_for_doctor(cluster, tree, node):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(
-    "release",
-    [RELEASE_0_2_0, RELEASE_0_5_0, RELEASE_0_6_0, RELEASE_0_7_0, RELEASE_0_8_0, RELEASE_0_9_0],
-    ids=["0.2.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-)
-@pytest.mark.long_except("0.5.0")
-def test_every_feature_survives_a_rolling_upgrade(tmp_path, release):
+def test_every_feature_survives_a_rolling_upgrade(tmp_path):
     (tmp_path / "old").mkdir()
-    old = checkout(release, tmp_path / "old")
+    old = checkout(RELEASE_0_9_0, tmp_path / "old")
     with Cluster(tmp_path) as cluster, closing(Clients()) as clients:
         for node in cluster.nodes:
             node.program = old
@@ -130,9 +115,6 @@ def test_every_feature_survives_a_rolling_upgrade(tmp_path, release):
         for command, old_rows in zip(listings, listed, strict=True):
             new_rows = admin(REPOSITORY, old_leader, *command)
             for old_row, new_row in zip(old_rows, new_rows, strict=True):
-                if rights := old_row.get("rights"):  # 0.7.0 omits whose buckets it means.
-                    scope = f"buckets of account {old_row.get('account', 'root')}"
-                    rights["lines"] = [re.sub("buckets$", scope, line) for line in rights["lines"]]
                 assert {name: new_row[name] for name in old_row} == old_row
         for dataset, _ in recorded:
             dataset.resume(first)

@@ -309,3 +309,16 @@ def test_mirror_works_between_the_releases_in_both_directions(tmp_path, old):
         assert differences(sites, "promote", BUCKET, "--yes", "--strict") == {}
         for cluster in (source, target):
             assert cluster.nodes[0].status()["level"] == LEVEL_TRUSTED_TIME
+
+
+def test_new_cluster_is_never_reminded(tmp_path):
+    def has_adopted(node):
+        status = node.status() or {}
+        assert status.get("raisable_level") is None
+        return status.get("level") == LEVEL
+
+    with Cluster(tmp_path) as cluster:
+        for node in cluster.nodes:
+            cluster.start_node(node)
+        until(lambda: all([*map(has_adopted, cluster.nodes)]), "the level is adopted", WAIT_S)
+        assert [*map(reminder, cluster.nodes)] == [None] * 3

@@ -1,7 +1,5 @@
 """Backups that are hard to read: passphrases with blanks, and archived packs."""
 
-import subprocess
-import sys
 from copy import replace
 
 import pytest
@@ -14,7 +12,7 @@ from tests.support.cluster import backups
 from tests.support.cluster.nodes import Cluster
 from tests.support.cluster.objects import content, delete_ok, make_bucket, put_ok
 from tests.support.cluster.operator import s3_client
-from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.release.fixtures import Fixture
 
 
 @pytest.fixture(scope="module")
@@ -26,23 +24,12 @@ def node(tmp_path_factory):
         yield cluster.nodes[0]
 
 
-@pytest.fixture(scope="module")
-def run_0_5_0(tmp_path_factory):
-    tree = checkout(RELEASE_0_5_0, tmp_path_factory.mktemp("release"))
-
-    def run(*words):
-        command = [sys.executable, "-m", "sos", *words]
-        return subprocess.run(command, cwd=tree, env=backups.environment()).returncode
-
-    return run
-
-
 def locked_with(directory, text):
     (directory / "passphrase").write_text(text)
     return directory / "backups", "--passphrase-file", directory / "passphrase"
 
 
-def test_blanks_are_not_part_of_a_new_passphrase(node, tmp_path, run_0_5_0):
+def test_blanks_are_not_part_of_a_new_passphrase(node, tmp_path):
     create = ("backup", "create", *backups.admin(node))
     assert backups.run(*create, *locked_with(tmp_path, " \n")).returncode == 2
 
@@ -50,17 +37,18 @@ def test_blanks_are_not_part_of_a_new_passphrase(node, tmp_path, run_0_5_0):
     assert "blanks" in backups.run(*create, *padded).stderr
 
     assert backups.succeed("backup", "list", *padded)
-    assert run_0_5_0("backup", "list", *locked_with(tmp_path, "two words")) == 0
+    assert backups.succeed("backup", "list", *locked_with(tmp_path, "two words"))
 
 
 @pytest.mark.parametrize(
     ("saved", "typed"), [("two words \n", "two words"), ("\t two words \n", "\t two words ")]
 )
-def test_backup_that_0_5_0_locked_with_blanks_opens(node, tmp_path, run_0_5_0, saved, typed):
-    assert run_0_5_0("backup", "create", *locked_with(tmp_path, saved), *backups.admin(node)) == 0
-    assert run_0_5_0("backup", "list", *locked_with(tmp_path, "two words")) == 2
+def test_backup_that_0_5_0_locked_with_blanks_opens(tmp_path, saved, typed):
+    fixture = Fixture("0.5.0-passphrases", tmp_path)
+    (tmp_path / fixture.manifest["backups"][saved]).rename(tmp_path / "backups")
 
-    backups.succeed("backup", "create", *locked_with(tmp_path, saved), *backups.admin(node))
+    with fixture.serving(at_own_time=False) as node:
+        backups.succeed("backup", "create", *locked_with(tmp_path, saved), *backups.admin(node))
 
     assert len(backups.succeed("backup", "verify", *locked_with(tmp_path, typed))["backups"]) == 2
 

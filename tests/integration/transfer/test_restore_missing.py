@@ -30,7 +30,7 @@ from tests.support.cluster.objects import (
     until,
 )
 from tests.support.cluster.operator import run_json, s3_client
-from tests.support.cluster.releases import RELEASE_0_5_0, checkout
+from tests.support.cluster.releases import RELEASE_0_9_0, checkout
 from tests.support.cluster.restores import (
     LARGE,
     admin_of,
@@ -52,9 +52,9 @@ BULK = {f"k{number}": content(f"k{number}", MIB) for number in range(40)}
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    """A backup that 0.5.0 made of a cluster with `replicas 2`. It is larger than ``DISK_BYTES``."""
+    """A backup that 0.9.0 made of a cluster with `replicas 2`. It is larger than ``DISK_BYTES``."""
     directory = tmp_path_factory.mktemp("released")
-    program = checkout(RELEASE_0_5_0, tmp_path_factory.mktemp("program"))
+    program = checkout(RELEASE_0_9_0, tmp_path_factory.mktemp("program"))
     with Cluster(directory, count=2, environment=ENCRYPTING) as cluster:
         for node in cluster.nodes:
             node.program = program

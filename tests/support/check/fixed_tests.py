@@ -362,15 +362,12 @@ _RELEASES_QUICK: Final = """
 """
 _RELEASES_FULL: Final = """
     integration/releases/test_released_interface.py
+    integration/releases/test_released_clusters.py
+    integration/releases/test_released_policies.py
+    integration/releases/test_released_states.py
     integration/releases/test_released_stores.py
+    integration/releases/test_released_volumes.py
     integration/releases/test_replay.py
-    integration/releases/test_upgrade_from_0_2_0.py
-    integration/releases/test_upgrade_from_0_3_0.py
-    integration/releases/test_upgrade_from_0_4_0.py
-    integration/releases/test_upgrade_from_0_5_0.py
-    integration/releases/test_upgrade_from_0_6_0.py
-    integration/releases/test_upgrade_from_0_7_0.py
-    integration/releases/test_upgrade_from_0_8_0.py
     integration/releases/test_upgrade_from_0_9_0.py
 """
 # Every route of both ports and of the console enforces its permission.

@@ -13,6 +13,7 @@ from typing import Final
 
 # A failpoint that involves more than one of a node's files is tested on real nodes.
 REACHED_BY: Final = {
+    "integration/releases/test_released_clusters.py": {"migration.step"},
     "integration/minio/test_distributed.py": {"key_delivery.generated"},
     "integration/disks/test_growth.py": {"grow.checked", "grow.recorded", "grow.replicas_set"},
     "crash/test_erasure_failpoints.py": {

@@ -205,11 +205,11 @@ def key_rotation(chain):
 @move
 def upgrade(chain):
     site = chain.store.site
-    assert site.node.status()["version"] == "0.6.0"
+    assert site.node.status()["version"] == "0.9.0"
     site.stop()
     site.program = REPOSITORY
     site.start()
-    yield Result(chain.store, _EVERYTHING, [])  # A later move must raise the feature level itself.
+    yield Result(chain.store, _EVERYTHING, [])
 
 
 def _add_mirrors(source, target, *flags):

@@ -76,7 +76,7 @@ def observe(store, account_names):
 
 
 def _stored_fields(value):
-    """Leave out what 0.6.0 cannot report: rights, the origin of keys, and unset options."""
+    """Leave out what releases may report differently: rights, origins and unset options."""
     if not isinstance(value, dict):
         return value
     newer = ("rights", "created", "creator")

@@ -5,7 +5,6 @@ from dataclasses import dataclass, field
 
 from tests.support.cluster.encryption import SSE_S3
 from tests.support.cluster.identity import allow, policy
-from tests.support.cluster.nodes import REPOSITORY
 from tests.support.cluster.objects import content
 from tests.support.cluster.past_states import LONG_KEY, write_generation
 from tests.support.cluster.webhooks import notify
@@ -221,12 +220,10 @@ def _other_settings(site, s3):
         "BlockedEncryptionTypes": {"EncryptionType": ["SSE-C"]},
     }
     s3.put_bucket_encryption(Bucket="shared", ServerSideEncryptionConfiguration={"Rules": [rule]})
-    if site.program == REPOSITORY:  # Release 0.6.0 has no websites.
-        website = {"IndexDocument": {"Suffix": "index.html"}}
-        s3.put_bucket_website(Bucket="shared", WebsiteConfiguration=website)
-    if site.program == REPOSITORY:
-        run_as(site, "root", "bucket", "drop-leading-slash", "enable", "shared")
-        s3.put_object(Bucket="plain", Key="redirect", WebsiteRedirectLocation="/small")
+    website = {"IndexDocument": {"Suffix": "index.html"}}
+    s3.put_bucket_website(Bucket="shared", WebsiteConfiguration=website)
+    run_as(site, "root", "bucket", "drop-leading-slash", "enable", "shared")
+    s3.put_object(Bucket="plain", Key="redirect", WebsiteRedirectLocation="/small")
     notify(s3, "blocked", "events")
     site.run("bucket", "quota", "shared", "--bytes", "1GiB", "--objects", "10000")
     site.run("bucket", "erasure", "shared", "disable")

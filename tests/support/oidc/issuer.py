@@ -17,10 +17,10 @@ KEYS_PATH = "/openid/v1/jwks"
 class LoopbackIssuer:
     """Serves discovery and keys in a ``with`` block. ``tls`` is a certificate and its key."""
 
-    def __init__(self, *, algorithm="RS256", tls=None, now=time.time, host="127.0.0.1"):
+    def __init__(self, *, algorithm="RS256", tls=None, now=time.time, host="127.0.0.1", port=0):
         self._algorithm = algorithm
         self._now = now
-        self._server = ThreadingHTTPServer((host, 0), _Handler)
+        self._server = ThreadingHTTPServer((host, port), _Handler)
         self._server.issuer = self
         if tls:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

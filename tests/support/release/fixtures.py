@@ -6,11 +6,13 @@ requests and the release's answers.
 
 import hashlib
 import json
+import os
 import tarfile
 import time
 import zlib
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from datetime import UTC, datetime
+from decimal import Decimal
 from functools import cache
 from unittest import mock
 
@@ -20,9 +22,11 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 from sos.host.storage.disk import SystemDisk
+from sos.node.drives.settings import PORTS_PER_DRIVE
 from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, Cluster
 from tests.support.cluster.objects import request
 from tests.support.cluster.operator import run_json
+from tests.support.release.upgrades import stop_and_verify
 
 ARCHIVES = REPOSITORY / "tests" / "upgrade"
 # The feature level of each release.
@@ -45,6 +49,7 @@ WAIT_S = 120
 # Answers that later releases have changed on purpose.
 _REWORDED = {"rights"}  # The sentences of `sos key list`.
 _RENAMED = {("/SSEKMSKeyId", "sos"): "arn:aws:kms:us-east-1:000000000000:key/sos"}
+_real_time_ns = time.time_ns
 
 
 class Fixture:
@@ -54,9 +59,14 @@ class Fixture:
         self.directory = directory
         with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
             archive.extractall(directory, filter="tar")
+            for member in archive:  # A conversion has recorded the exact times of MinIO's files.
+                mtime_ns = int(Decimal(member.pax_headers.get("mtime", member.mtime)) * 10**9)
+                os.utime(directory / member.name, ns=(mtime_ns, mtime_ns))
         for path in directory.glob("**/identity"):
             _record_own_inode(path)
         self.manifest = json.loads((directory / "manifest.json").read_text())
+        self.clock_file = directory / "clock"
+        self.offset_s = self.manifest["made_s"] + 10 - _real_time_ns() // 10**9
 
     @contextmanager
     def own_time(self):
@@ -65,14 +75,11 @@ class Fixture:
         Yields the variables that do the same for a node. Locks, sessions, history windows and
         feeds then have the same age in every run.
         """
-        offset_s = round(self.manifest["made_s"] + 10 - time.time())
-        file = self.directory / "clock"
-        file.write_text(str(offset_s))
-        real_ns = time.time_ns
+        self.clock_file.write_text(str(self.offset_s))
         real_gmtime = time.gmtime
 
         def now_ns():
-            return real_ns() + offset_s * 10**9
+            return _real_time_ns() + self.offset_s * 10**9
 
         def now_s():
             return now_ns() / 1e9
@@ -88,24 +95,62 @@ class Fixture:
             mock.patch("botocore.auth.get_current_datetime", now),
             mock.patch("botocore.crt.auth.get_current_datetime", now),
         ):
-            yield {"SOS_TEST_CLOCK_FILE": str(file)}
+            yield {"SOS_TEST_CLOCK_FILE": str(self.clock_file)}
 
     @contextmanager
-    def cluster(self):
-        """Yield the fixture's nodes, not yet started, on new ports and at the fixture's time."""
+    def cluster(self, site="", *, at_own_time=True):
+        """Yield the fixture's nodes, not yet started, on new ports."""
         count = self.manifest["nodes"]
         with (
-            self.own_time() as clock,
-            Cluster(self.directory, count=count, environment=clock, flags=BEHIND_PROXY) as cluster,
+            self.own_time() if at_own_time else nullcontext() as clock,
+            Cluster(
+                self.directory / site, count=count, environment=clock, flags=BEHIND_PROXY
+            ) as cluster,
         ):
             if self.manifest["has_master_key"]:
                 cluster.variables["SOS_MASTER_KEY"] = MASTER_KEY
             if count > 1:  # The member list still has the old addresses.
                 blobs = (f"{node.name}={node.host}:{node.node_port + 1}" for node in cluster.nodes)
-                flags = ["--dial", cluster.seeds, "--blob-dial", ",".join(blobs)]
-                for node in cluster.nodes:
-                    node.flags += flags
+                cluster.variables |= {"SOS_DIAL": cluster.seeds, "SOS_BLOB_DIAL": ",".join(blobs)}
             yield cluster
+
+    @contextmanager
+    def serving(self, *flags, at_own_time=True, **variables):
+        """Yield the fixture's only node. Afterwards, stop it and verify its directory."""
+        with self.cluster(at_own_time=at_own_time) as cluster:
+            (node,) = cluster.nodes
+            node.flags += flags
+            node.environment = variables
+            cluster.start(ready_s=WAIT_S)
+            yield node
+            stop_and_verify(cluster)
+
+    def move_drives(self, first_port):
+        """Record the drives' present paths, and new ports. Returns the variables for a start."""
+        listen = f"127.0.0.1:{first_port}"
+        files = list(self.directory.glob("**/drives.json"))
+        if not files:
+            return {}
+
+        def move(record):
+            record["layout"]["listen"] = listen
+            for drive in record["layout"]["drives"]:
+                drive["path"] = drive["path"].replace(
+                    self.manifest["directory"], str(self.directory)
+                )
+
+        for file in files:
+            edit_document(file, move)
+
+        def addresses(port):
+            ports = (port + index * PORTS_PER_DRIVE for index in range(len(files)))
+            return ",".join(f"d{number}=127.0.0.1:{port}" for number, port in enumerate(ports, 1))
+
+        return {
+            "SOS_LISTEN": listen,
+            "SOS_DIAL": addresses(first_port),
+            "SOS_BLOB_DIAL": addresses(first_port + 1),
+        }
 
     def check(self, node, *sections):
         """Assert that ``node`` gives the release's answers, by default in all sections.
@@ -127,10 +172,16 @@ def _record_own_inode(identity):
     """Make an unpacked node an original. It would otherwise refuse to start, as a copy."""
     with closing(SystemDisk().open(str(identity))) as file:
         own = file.identity()
-    document = json.loads(identity.read_bytes().partition(b"\n")[0])
-    document |= {"inode": own.inode, "birth_ns": own.birth_ns}
+    fields = {"inode": own.inode, "birth_ns": own.birth_ns}
+    edit_document(identity, lambda document: document.update(fields))
+
+
+def edit_document(file, change):
+    """Let ``change`` edit a node's file of JSON with a CRC. The file keeps its inode."""
+    document = json.loads(file.read_bytes().partition(b"\n")[0])
+    change(document)
     body = json.dumps(document, separators=(",", ":"), sort_keys=True).encode() + b"\n"
-    identity.write_bytes(body + f"{zlib.crc32(body):08x}\n".encode())
+    file.write_bytes(body + f"{zlib.crc32(body):08x}\n".encode())
 
 
 def _differences(released, found, path=""):

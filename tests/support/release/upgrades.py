@@ -1,7 +1,7 @@
-"""Starts clusters of earlier releases, upgrades their nodes, and mirrors between releases."""
+"""Starts clusters of the previous release, upgrades their nodes, and verifies them."""
 
 import json
-from contextlib import ExitStack, chdir, contextmanager
+from contextlib import contextmanager
 from types import SimpleNamespace
 
 from sos import __version__
@@ -9,12 +9,11 @@ from tests.support.cluster import backups
 from tests.support.cluster.fragments import QUICK_UNLINKS, WAIT_S
 from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, Cluster, TestNode
 from tests.support.cluster.objects import until
-from tests.support.cluster.operator import run_json
 
 
 def check_release(node, program):
     status = until(node.status, f"{node.name} has a status", WAIT_S)
-    assert status["version"] == (__version__ if program == REPOSITORY else "0.6.0")
+    assert status["version"] == (__version__ if program == REPOSITORY else "0.9.0")
 
 
 @contextmanager
@@ -52,35 +51,14 @@ def start_upgraded(cluster, node):
 
 
 @contextmanager
-def running_drives(machine, program, *, ready=3):
+def running_drives(machine, *, ready=3):
     """Yield the drives as a cluster. All its nodes have the machine's common addresses."""
     machine.variables |= QUICK_UNLINKS
     ports = {"s3_port": machine.s3_port, "admin_port": machine.s3_port + 1, "node_port": 0}
     nodes = [TestNode(name=drive.name, data=drive, **ports) for drive in machine.drives]
-    with ExitStack() as stack:
-        with chdir(program):
-            prefix = () if program == REPOSITORY else ("env", "--unset=SOS_ALLOW_SHARED_DISKS")
-            stack.enter_context(machine.running(prefix=prefix))  # 0.6.0 lacks that setting.
+    with machine.running():
         machine.wait_ready(ready)
-        check_release(nodes[0], program)
         yield SimpleNamespace(nodes=nodes)
-
-
-def wait_mirrored(target, bucket):
-    run_json(target, "mirror", "wait", bucket, "--timeout", f"{WAIT_S:.0f}s")
-
-
-def add_mirror(target, bucket, url):
-    backups.succeed("mirror", "create", bucket, "--from", url, *backups.admin(target))
-
-
-def upgrade(cluster, node):
-    assert cluster.stop_node(node) == 0
-    node.program = REPOSITORY
-    node.environment["SOS_NODE_TLS"] = "off"  # Requiring TLS would raise the level.
-    cluster.start_node(node)
-    cluster.wait_ready()
-    cluster.wait_in_sync()
 
 
 def wait_level(node, level):

@@ -30,6 +30,7 @@ class Server:
         self.admin_port, self._node_port = self.port + 1, self.port + 2
         self.store = Store(port=self.port)
         self.tree = REPOSITORY
+        self.variables = {}  # For every start and command.
         self.prefix = ()  # A command that runs the server.
 
     @property
@@ -50,6 +51,7 @@ class Server:
             "SOS_LISTEN": f"127.0.0.1:{self._node_port}",
             "MINIO_ROOT_USER": self.store.access_key,
             "MINIO_ROOT_PASSWORD": self.store.secret_key,
+            **self.variables,
             **variables,
         }
 

@@ -1,7 +1,6 @@
 """Runs `sos minio cleanup` on a converted volume, and checks what remains."""
 
-from tests.support.cluster.nodes import REPOSITORY
-from tests.support.cluster.releases import checkout
+from tests.support.faults.points import armed
 from tests.support.s3.conversion import Server, fill_small, keys, minio_files, sos, stopped_volume
 from tests.support.s3.minio import serve_minio
 
@@ -13,16 +12,20 @@ def cleanup(*arguments, code=0, **variables):
     return done.stdout + done.stderr
 
 
+def killed_cleanup(data, deletions):
+    point = armed(f"cleanup.deleted=kill:{deletions}")
+    cleanup(data, code=-9, SOS_TEST_MODE="1", SOS_FAILPOINTS=point)
+
+
 def remaining(data):
     return {str(path.relative_to(data)) for path in minio_files([data]) if not path.is_dir()}
 
 
-def converted(tmp_path, fill=fill_small, release=None):
+def converted(tmp_path, fill=fill_small):
     (data,) = stopped_volume(tmp_path, fill).drives
     server = Server(tmp_path, [data])
-    server.tree = checkout(release, tmp_path) if release else REPOSITORY
     with server.serving():
-        server.tree = REPOSITORY
+        pass
     return server, data
 
 
