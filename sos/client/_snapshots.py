@@ -1,5 +1,6 @@
 """The snapshots, history, rollbacks and forks of one bucket."""
 
+import builtins
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -91,7 +92,7 @@ class Snapshots:
             raise TypeError(f"at must be a timedelta or a datetime with a time zone, not {at!r}")
         return _parse_snapshot(self._send_write("CreateSnapshot", arguments))
 
-    def list(self, *, key: str | None = None) -> list[Snapshot]:
+    def list(self, *, key: str | None = None) -> builtins.list[Snapshot]:
         """Return all snapshots, or those that hold ``key``, oldest first."""
         return [*map(_parse_snapshot, self._rows("ListSnapshots", {"key": key}, "snapshots"))]
 

@@ -1,5 +1,6 @@
 """``sos.client`` and the examples of its guide, against a real node."""
 
+import inspect
 import json
 import pickle
 import re
@@ -15,6 +16,7 @@ import pytest
 from botocore.config import Config
 from botocore.exceptions import ClientError, EndpointConnectionError
 
+import sos.client
 from sos import testing
 from sos.client import (
     ChangeFeedNotEnabled,
@@ -322,3 +324,12 @@ def test_index_example_lists_follows_and_rebuilds(cluster, node, s3, client, tmp
     [search] = re.findall(r'sqlite3 index.db "(.+)"', GUIDE)
     with closing(sqlite3.connect(tmp_path / "index.db")) as db:
         assert db.execute(search).fetchall() == [("notes/c",)]
+
+
+@pytest.mark.parametrize("package", [sos.client, testing])
+def test_annotations_of_public_methods_can_be_evaluated(package):
+    """Documentation tools and run-time type checkers read signatures."""
+    for name in package.__all__:
+        if isinstance(public := getattr(package, name), type):
+            for _, method in inspect.getmembers(public, inspect.isfunction):
+                inspect.signature(method)
