@@ -30,8 +30,8 @@ _OBJECTS_MAX: Final = 500  # Bounds a search that runs on the event loop.
 KMS_READERS_WITHHELD: Final[AspectDifference] = (
     "public_access_block",
     Consequence.STRICTER,
-    "Public grants are withheld, because this store runs in MinIO mode, where anonymous clients "
-    "could read aws:kms objects that the source may refuse them.",
+    "Public grants are withheld, because anonymous clients could read aws:kms objects that the "
+    "source may refuse them. MinIO mode serves such objects, and any mode serves decrypted copies.",
 )
 
 
@@ -49,6 +49,11 @@ def without_kms_readers(protection: BucketProtection, kms_key: KmsKey) -> Bucket
     """
     if protection.is_minio_mode or not kms_key.minio_compat:
         return protection
+    return without_anonymous_readers(protection)
+
+
+def without_anonymous_readers(protection: BucketProtection) -> BucketProtection:
+    """Void every grant that lets an anonymous client read an object."""
     documents = protection.documents
     settings = dict(protection.settings)
     stated = block = block_of(documents.get(BucketSetting.PUBLIC_ACCESS_BLOCK))
@@ -73,13 +78,16 @@ def _lets_anyone_read(statement: Statement) -> bool:
 
 
 def may_have_kms_objects(rows: RowReader, bucket: BucketRecord) -> bool:
-    """Return False if no current object has ``aws:kms``. A large bucket is not searched."""
+    """Return False if no version has ``aws:kms``. A large bucket is not searched."""
     if rows.get(MASTER_KEYS, None) is None:
         return False
     if bucket.object_count + bucket.version_count > _OBJECTS_MAX:
         return True
-    objects = rows.objects_at(bucket.bucket_id, NUMBER_MAX)
-    return any(record and label_in(record.encryption) for _, record in objects)
+    return any(
+        record and label_in(record.encryption)
+        for key, current in rows.objects_at(bucket.bucket_id, NUMBER_MAX)
+        for record in (current, *rows.older_versions(bucket.bucket_id, key))
+    )
 
 
 def policy_statements(protection: BucketProtection) -> tuple[Statement, ...]:

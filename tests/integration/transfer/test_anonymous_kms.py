@@ -1,4 +1,4 @@
-"""Only MinIO mode serves aws:kms objects to anonymous clients. A copy into it must open nothing."""
+"""Only MinIO mode serves aws:kms objects to anonymous clients. A copy must not open them."""
 
 import pytest
 
@@ -132,3 +132,33 @@ def test_restore_into_an_existing_public_bucket_is_refused(stores, tmp_path):
 
     assert "anonymous clients could read the aws:kms objects" in done.stderr
     assert s3_client(target).list_objects_v2(Bucket="existing")["KeyCount"] == 1
+
+
+def test_doctor_names_a_bucket_whose_only_kms_object_is_an_older_version(stores):
+    target = stores["target"]
+    s3 = s3_client(target.nodes[0])
+    publish(target, "versions")
+    s3.put_bucket_versioning(Bucket="versions", VersioningConfiguration={"Status": "Enabled"})
+    read = allow("s3:GetObjectVersion", "arn:aws:s3:::versions/*", Principal="*")
+    s3.put_bucket_policy(Bucket="versions", Policy=policy(read))
+    s3.delete_object(Bucket="versions", Key="key")
+
+    url = f"http://127.0.0.1:{target.nodes[0].s3_port}/versions/key?versionId=null"
+    assert http_status(url) == 200
+    assert any("versions" in what for what in open_kms_findings(target))
+
+
+@pytest.mark.parametrize(
+    ("mode", "algorithm", "status"),
+    [("aws", "aws:kms", 403), ("aws", "AES256", 200), ("minio", "aws:kms", 200)],
+)
+def test_decrypting_import_opens_nothing_in_aws_mode(stores, tmp_path, mode, algorithm, status):
+    bucket = f"decrypt-{mode}-{status}"
+    publish(stores[mode], bucket, algorithm=algorithm)
+    with Cluster(tmp_path / "keyless", count=1) as target:
+        target.start()
+
+        reported = by_import(stores[mode], target, bucket, tmp_path, "--decrypt")
+
+        assert anonymous_status(target, bucket) == status
+        assert ("aws:kms objects" in reported) == (status == 403)

@@ -19,7 +19,11 @@ from sos.s3.access.policy.model import Statement
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.policy.patterns import WILDCARD, Pattern
 from sos.s3.protection.description import paths_in
-from sos.s3.protection.kms import KMS_READERS_WITHHELD, without_kms_readers
+from sos.s3.protection.kms import (
+    KMS_READERS_WITHHELD,
+    without_anonymous_readers,
+    without_kms_readers,
+)
 from sos.shared.differences import Consequence
 from sos.tools.movers.importer.objects.inventory import Inventory
 from sos.tools.movers.importer.options import OBJECT_ACLS, Options
@@ -78,7 +82,10 @@ async def withhold_kms_readers(
 
     No listing shows the encryption, so this may ask for each version. Raises: S3ClientError.
     """
-    closed = without_kms_readers(original, kms_key)
+    if options.decrypt:  # The copies lose the label that keeps anonymous clients out.
+        closed = without_anonymous_readers(original)
+    else:
+        closed = without_kms_readers(original, kms_key)
     if closed == original or source.settings.is_minio:
         return original
     key_ids: list[str] = []
