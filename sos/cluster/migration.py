@@ -31,6 +31,7 @@ from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.model import NodeId, RequestId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.reading.views import View
+from sos.cluster.peers.messages import NodeReport
 from sos.cluster.peers.state import PeerState
 from sos.peer.refusals import RefusalCode
 from sos.raft.api import Applied, ProposeOutcome
@@ -63,6 +64,7 @@ def remaining_step(view: View) -> MigrationStep | None:
 class _OlderPeer(NamedTuple):
     description: str
     seen_at_s: float
+    can_raise: bool  # Its release supports ``LEVEL_SERVED_MIN``.
 
 
 class Migration:
@@ -144,14 +146,13 @@ class Migration:
         is_listed = self._raft.self_id in self._raft.members.nodes
         if self._step is MigrationStep.LEVEL and (self._is_level_committed or not is_listed):
             return None
-        if not self._has_leader():
-            return _waiting(
-                "a majority of the members: start the others on this release, or run `sos recover` "
-                "if they are lost"
-            )
-        if self._are_disks_full():
+        if self._are_disks_full():  # This also prevents an election.
             return _waiting("disk space: free some on the members whose disks are full")
-        return self._progress(self._step)
+        if self._has_leader():
+            return self._progress(self._step)
+        if self._raft.members.is_majority({self._raft.self_id, *self._transport.connected()}):
+            return _waiting("the election of a leader")
+        return _waiting("a majority of the members: start the others on this release")
 
     # --- peers ------------------------------------------------------------------------------------
     def check_peers(self) -> None:
@@ -163,12 +164,10 @@ class Migration:
             if (report := self._peers.report(peer)) is None:
                 continue
             if report.level < LEVEL_SERVED_MIN:
-                self._refuse(
-                    peer, report.version, f"needs {_OLDEST_PEER} or later on every node", inf
-                )
+                self._refuse(peer, report, f"needs {_OLDEST_PEER} or later on every node", inf)
             elif not self._is_level_committed and self._is_known_below(peer):
                 why = f"waits for feature level {LEVEL_SERVED_MIN}: run `sos cluster raise-level`"
-                self._refuse(peer, report.version, why, _REFUSE_S)
+                self._refuse(peer, report, why, _REFUSE_S)
         if not self._is_level_committed:
             self._track_older_peers()
 
@@ -180,11 +179,12 @@ class Migration:
         """Return whether an older peer has sent the clock report that would show a trusted time."""
         return not self._is_new(peer) and self._peers.clock_ms(peer) is not None
 
-    def _refuse(self, peer: NodeId, version: str, why: str, duration_s: float) -> None:
+    def _refuse(self, peer: NodeId, report: NodeReport, why: str, duration_s: float) -> None:
         name = name_of(peer)
-        description = f"{name} runs {version}"
+        description = f"{name} runs {report.version}"
         if not self._is_level_committed:
-            self._older[name] = _OlderPeer(description, self._clock.monotonic())
+            can_raise = report.level >= LEVEL_SERVED_MIN
+            self._older[name] = _OlderPeer(description, self._clock.monotonic(), can_raise)
         own_name = name_of(self._raft.self_id)
         reason = f"{description}, and {own_name} runs {__version__}, which {why}"
         self._transport.refuse_release(peer, reason, duration_s)
@@ -196,7 +196,7 @@ class Migration:
             if link.name and link.refusal is RefusalCode.OTHER_VERSION:
                 known = self._older.get(link.name)
                 text = known.description if known else f"{link.name} speaks an older node protocol"
-                self._older[link.name] = _OlderPeer(text, now)
+                self._older[link.name] = _OlderPeer(text, now, bool(known and known.can_raise))
         upgraded = {name_of(peer) for peer in self._transport.connected() if self._is_new(peer)}
         seen_since_s = now - self._slowdown.stretched(_FORGET_PEER_S)
         self._older = {
@@ -255,13 +255,14 @@ class Migration:
     def _waiting_for_older_peers(self) -> MigrationStatus:
         names = sorted(self._older)
         peers = "; ".join(self._older[name].description for name in names)
+        advice = "Stop all nodes, install this release, and start them"
+        if all(peer.can_raise for peer in self._older.values()):
+            advice += f", or run `sos cluster raise-level` on {_OLDEST_PEER}"
         return MigrationStatus(
             step=MigrationStep.WAITING,
             older=names,
             text=f"this node waits: its store has feature level {self._level()}, and this release "
-            f"serves only from level {LEVEL_SERVED_MIN}. {peers}. Either run `sos cluster "
-            f"raise-level` on {_OLDEST_PEER}, or stop all nodes, install this release, and start "
-            "them",
+            f"serves only from level {LEVEL_SERVED_MIN}. {peers}. {advice}",
         )
 
     def _progress(self, step: MigrationStep) -> MigrationStatus:

@@ -11,6 +11,7 @@ from sos.base.features import LEVEL_SERVED_MIN
 from sos.catalog.schema.codec import encode_command, encode_entry
 from sos.catalog.schema.commands import CreateBucket, Operation
 from sos.catalog.schema.tables import TRUSTED_TIME
+from sos.cluster.health.disk_space import DiskSpaceMonitor
 from sos.cluster.migration import Migration
 from sos.node.core.periodic import Reporter
 from sos.raft.epochs import next_epoch
@@ -134,6 +135,36 @@ def test_minority_waits_and_says_why(old):
     assert (status["ready"], status["level"], old.cluster.serving()) == (False, 1, [])
     assert "waits for a majority" in status["migration"]["text"]
     assert old.cluster.world.counts["migration.waiting"] == 1
+    migration, quorum = diagnose(status)
+    assert "sos recover" not in migration.what
+    assert quorum.what == "no majority is possible without: n2, n3"
+    assert "only if their disks are lost for good" in quorum.do
+
+
+def test_connected_majority_is_not_reported_as_missing(old):
+    with mock.patch.object(Migration, "may_elect", return_value=False):
+        start(old, "n1", "n2")
+        old.cluster.world.run_for(5.0)
+        status = ask_statuses(old.cluster)["n1"]
+
+    assert status["migration"]["text"].endswith("waits for the election of a leader")
+    wait_serving(old, 2)
+
+
+def test_full_disks_are_named_as_the_reason_to_wait(old):
+    with (
+        mock.patch.object(DiskSpaceMonitor, "is_full", True),
+        mock.patch.object(DiskSpaceMonitor, "room_bytes", return_value=0),
+    ):
+        start(old, "n1", "n2", "n3")
+        old.cluster.world.run_for(10.0)
+        status = ask_statuses(old.cluster)["n1"]
+
+    assert status["leader"] is None
+    assert "waits for disk space" in status["migration"]["text"]
+    assert not any("sos recover" in finding.what + finding.do for finding in diagnose(status))
+    old.cluster.world.run_for(5.0)  # Each node measures its disk, and reports it to the others.
+    wait_serving(old, 3)
 
 
 def test_status_and_doctor_show_the_progress(old):
@@ -227,6 +258,8 @@ def test_majority_waits_until_the_older_peer_stops(old, monkeypatch, level):
         cluster.world.run_for(2.5)
         assert ask_statuses(cluster)["n1"]["migration"]["older"] == ["n3"]
     assert log_ends() == before
+    advice = ask_statuses(cluster)["n1"]["migration"]["text"]
+    assert ("raise-level" in advice) == (level == LEVEL_SERVED_MIN)
 
     cluster.machines["n3"].kill()
 

@@ -83,7 +83,7 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
     """Return the findings for the JSON of /status, the most severe first."""
     status = parse_status(document)
     if isinstance(status, ClusterStatus) and status.migration is not None:
-        return for_drives(status, [_migrating(status.migration)])
+        return for_drives(status, _check_migration(status, status.migration))
     if isinstance(status, ClusterStatus) and not status.is_member:
         return for_drives(status, [_not_a_member(status)])
     removed = [
@@ -131,14 +131,17 @@ def diagnose(document: dict[str, Any]) -> list[Finding]:
     return sorted(findings, key=lambda finding: order.index(finding.severity))
 
 
-def _migrating(migration: MigrationStatus) -> Finding:
+def _check_migration(status: ClusterStatus, migration: MigrationStatus) -> Iterator[Finding]:
     """Describe a node that does not serve yet. Replicas are not counted before it does."""
     do = "wait: the store serves once this ends, and a restart loses no progress"
     if migration.older:
         do = "follow that advice, or start this node on its former release again"
     elif not migration.is_advancing:
-        do = "follow that advice: the migration then continues by itself"
-    return Finding(severity=Severity.BROKEN, runbook=Runbook.MIGRATION, what=migration.text, do=do)
+        do = "the migration continues by itself once that wait is over"
+    yield Finding(severity=Severity.BROKEN, runbook=Runbook.MIGRATION, what=migration.text, do=do)
+    if not migration.is_advancing and not migration.older:
+        yield from _check_availability(status)
+        yield from _check_warnings(status)
 
 
 def _not_a_member(status: ClusterStatus) -> Finding:
@@ -263,6 +266,7 @@ def _check_warnings(status: ClusterStatus) -> Iterator[Finding]:
     covered = {(WarningCode.PEER_DOWN, row.name) for row in status.members if not row.reachable}
     covered |= {(WarningCode.PEER_WITHOUT_DATA, name) for name in status.without_data}
     covered.add((WarningCode.CLOCK_JUMPED, ""))  # ``_check_clock`` reports it.
+    covered.add((WarningCode.MIGRATION, ""))  # ``_check_migration`` reports it.
     unsettled = [drive.name for drive in status.drives if drive.name and not drive.is_settled]
     covered |= {(code, name) for code in WarningCode for name in unsettled}
     for warning in status.coded_warnings:

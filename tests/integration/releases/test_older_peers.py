@@ -74,7 +74,8 @@ def test_waiting_node_says_why_and_its_former_release_can_return(cluster, old):
     start(cluster, third, REPOSITORY)
 
     text = wait_for_older(third, "n1", "n2")
-    assert "n1 runs 0.9.0; n2 runs 0.9.0. Either run `sos cluster raise-level`" in text
+    assert "n1 runs 0.9.0; n2 runs 0.9.0. Stop all nodes" in text
+    assert text.endswith("or run `sos cluster raise-level` on 0.9.0")
     assert third.admin("/healthz")[0] == third.admin("/metrics")[0] == 200
     assert third.admin("/readyz") == (503, "not ready: the store is being migrated (waiting)\n")
     assert "n1 runs 0.9.0; n2 runs 0.9.0" in " ".join(run(third, "status").stdout.split())
