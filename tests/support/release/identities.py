@@ -120,10 +120,6 @@ class Identities:
             "web": {"web"},
         }, readable
 
-    def check_sessions_have_ended(self, node):
-        for session in self.sessions.values():
-            assert not self._readable(node, session, "InvalidToken")
-
     def change(self, node):
         """Edit the stored records, and check the effect on a key and on a running session."""
         iam, name, session = aws_client(node, "iam"), self._name, self.sessions["user"]
