@@ -149,13 +149,12 @@ class UpgradeTimer:
         """
         if not self._is_counting or self._gate.raisable_level() is None:
             return None
-        times_s = [0 if self._has_lost_member else self.running_s]
-        for node in self._raft.members.nodes:
-            report = self._peers.report(NodeId(node))
-            if report is None or report.level < LEVEL:
-                return None
-            times_s.append(report.release_time_s)
-        return max(round(self._window_s) - min(times_s), 0)
+        reports = [self._peers.report(NodeId(node)) for node in self._raft.members.nodes]
+        times_s = [report.release_time_s for report in reports if report and report.level >= LEVEL]
+        if len(times_s) < len(reports):
+            return None
+        own_s = 0 if self._has_lost_member else self.running_s
+        return max(round(self._window_s) - min([own_s, *times_s]), 0)
 
     def due_raise(self, view: View, time: ClusterTime | None) -> Iterator[RaiseLevel]:
         """Yield the leader's command once the time is up."""
