@@ -26,8 +26,8 @@ def running(nodes=3, seed=1, **choices):
 
 
 @pytest.fixture
-def cluster(request):
-    with running(seed=getattr(request, "param", 1)) as cluster:
+def cluster():
+    with running() as cluster:
         yield cluster
 
 
@@ -190,8 +190,6 @@ def test_may_stop_waits_for_a_slow_disk(cluster):
 
 
 @pytest.mark.parametrize("sync_range_s", [(0.1, 0.3), (0.3, 0.6)])
-# With about one seed in eight, the sudden slowdown causes an election.
-@pytest.mark.parametrize("cluster", [2], indirect=True, ids=["seed2"])
 def test_slow_disks_under_steady_writes_stay_spares(cluster, sync_range_s):
     for machine in cluster.machines.values():
         machine.sync_range_s = sync_range_s

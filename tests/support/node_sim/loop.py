@@ -282,16 +282,17 @@ class SimLoop(asyncio.AbstractEventLoop):
         result: Any = None
         error: BaseException | None = None
         waits = self.job_waits = []
-        try:
-            result = func(*args)
-        except Death:
-            assert self.is_dead, "Death was raised in a live process"
-            return
-        except BaseException as raised:  # noqa: BLE001 - as concurrent.futures does
-            error = raised
-        finally:
-            self.job_waits = None
-            took_s, self.clock.spent_s = self.clock.spent_s, 0.0
+        with self.clock.in_thread():
+            try:
+                result = func(*args)
+            except Death:
+                assert self.is_dead, "Death was raised in a live process"
+                return
+            except BaseException as raised:  # noqa: BLE001 - as concurrent.futures does
+                error = raised
+            finally:
+                self.job_waits = None
+            took_s = self.clock.spent_s
         delay_s = took_s + self.world.process.uniform(*_HAND_OVER_S)
         done = partial(self._done, pool, future, result, error)
         self._after(waits, partial(self.world.at, delay_s, done))

@@ -240,8 +240,6 @@ class TimedWorker(ManualWorker):
             self._start_next()
             return
         clock = self._threads.clock
-        try:
+        with clock.in_thread():
             self.call.run()
             self._advance_in(clock.spent_s + self._threads.draw_delay_s())
-        finally:
-            clock.spent_s = 0.0  # The syncs took the thread's time, and not the loop's.

@@ -4,6 +4,7 @@ import hashlib
 import heapq
 from collections import Counter
 from collections.abc import Callable
+from contextlib import contextmanager
 from random import Random
 
 START_S = 1000.0
@@ -92,6 +93,16 @@ class SimClock:
         value = self._offset + (self._world.now + self.spent_s - self._origin) * self.rate
         self._last = max(self._last + READING_S, value)
         return self._last
+
+    @contextmanager
+    def in_thread(self):
+        """Run a thread's call. Its syncs take the thread's time, and do not move the loop's."""
+        last = self._last
+        try:
+            yield
+        finally:
+            self.spent_s = 0.0
+            self._last = last
 
     def wall_ms(self) -> int:
         return self._world.wall_ms() + self.wall_offset_ms
