@@ -1,4 +1,4 @@
-"""The progress of the migration that precedes serving (see ``sos.cluster.migration``)."""
+"""The progress of the migration that precedes serving (see ``sos.cluster.migration``). Pure."""
 
 from enum import StrEnum
 

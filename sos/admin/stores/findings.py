@@ -144,8 +144,10 @@ def _check_kms_readers(bucket: BucketRecord, kms_key: KmsKey, view: View) -> Ite
         yield Finding(
             severity=Severity.NOTE,
             runbook=Runbook.PUBLIC_KMS_OBJECTS,
-            what=f"in MinIO mode, public grants of {bucket.name} also open any aws:kms objects",
-            do="nothing, if that is intended; otherwise block the bucket's public access",
+            what=f"in MinIO mode, a public policy or ACL in {bucket.name} would also open any "
+            "aws:kms objects",
+            do="nothing, if there are none or that is intended; otherwise block the bucket's "
+            "public access",
         )
 
 

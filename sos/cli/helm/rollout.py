@@ -56,7 +56,8 @@ class Kubernetes:
     def pods(self, name: str, revision: str) -> list[Pod]:
         """Return all pods of a StatefulSet. Raises: NotYet, while one is absent or terminating."""
         found = self._request("GET", "apis/apps/v1", f"statefulsets/{name}")
-        metadata, status = found["metadata"], found["status"]
+        metadata = found["metadata"]
+        status = found["status"]
         # This also stops the job of an earlier upgrade.
         if metadata["annotations"]["sos/revision"] != revision:
             raise NotYet(f"the StatefulSet {name} belongs to another revision of the release")

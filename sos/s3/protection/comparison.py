@@ -383,7 +383,7 @@ def _acl(old: _Side, new: _Side) -> Iterator[_Finding]:
 def _public_access_block(old: _Side, new: _Side) -> Iterator[_Finding]:
     remedy = ASPECTS["public_access_block"].remedy
     if any(before and not after for before, after in zip(old.block, new.block, strict=True)):
-        yield _OPEN, f"The original blocks public access that this bucket permits. {remedy}"
+        yield _OPEN, f"The original denies public access that this bucket permits. {remedy}"
     elif old.block != new.block:
         yield _STRICTER, f"This bucket blocks public access that the original permits. {remedy}"
 

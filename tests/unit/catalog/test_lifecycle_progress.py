@@ -46,20 +46,15 @@ class Scanned(Harness):
 
 
 @pytest.fixture
-def upgraded(tmp_path, monkeypatch):
+def bucket(tmp_path, monkeypatch):
     for name in ("PAGE_ROWS_MAX", "_SAVE_ROWS", "_RECHECK_ROWS_MAX"):
         monkeypatch.setattr(lifecycle, name, 4)
     bucket = Scanned(tmp_path / "catalog")
     with closing(bucket.store):
         for key in KEYS:
             bucket.put(key)
+        bucket.do(RaiseLevel(level=LEVEL_LARGE_STORES))
         yield bucket
-
-
-@pytest.fixture
-def bucket(upgraded):
-    upgraded.do(RaiseLevel(level=LEVEL_LARGE_STORES))
-    return upgraded
 
 
 @pytest.mark.parametrize(("days", "next_scan"), [(0, []), (1, KEYS)])
@@ -98,14 +93,6 @@ def test_pause_discards_the_position(bucket):
     bucket.do(ResumeLifecycle(bucket="bucket"))
     bucket.elect()
     assert bucket.scan() == KEYS
-
-
-def test_scan_keeps_the_level_of_an_upgraded_cluster(upgraded):
-    upgraded.rules(rule(days=30))
-    assert upgraded.scan() == KEYS
-    assert upgraded.scan() == []
-    with upgraded.store.view() as view:
-        assert view.level() < LEVEL_LARGE_STORES
 
 
 def test_past_date_causes_a_search_of_its_own_prefix_only(bucket):

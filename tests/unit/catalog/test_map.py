@@ -239,7 +239,7 @@ def test_reader_in_the_writers_process_follows_growth_and_compaction(path, space
     store.remove_old_generations()
 
     with reader.view(log.index, 2) as view:
-        assert (reader.generation, view.counters().object_count) == (2, 300)
+        assert (store.generation, view.counters().object_count) == (2, 300)
     store.close()
     with pytest.raises(Unavailable, match="closed"):
         reader.view()

@@ -4,6 +4,7 @@ import click
 import pytest
 from msgspec.structs import replace
 
+from sos.base.reporting.status_warnings import StatusWarning, WarningCode
 from sos.cli.layout import lay_out
 from sos.cli.operations.status import render
 from sos.shared.redundancy import Scheme
@@ -184,6 +185,7 @@ def test_doctor_promises_no_repair_of_blobs_that_every_member_has_lost(lost, rep
         blobs_at_risk=lost,
         damaged_blobs=lost,
         warnings=[warning],
+        coded_warnings=[StatusWarning(code=WarningCode.BLOBS_DAMAGED, text=warning)],
     )
     found = findings(state)
     assert (found[0].what, found[0].severity) == (warning, Severity.AT_RISK)

@@ -55,7 +55,7 @@ def test_doctor_reports_a_stored_role_that_other_customers_can_assume(iam):
     text = web_trust({"aud": "a", "sub": "organization:*"}).replace(ISSUER, arn)
     with patch("sos.s3.access.policy.ineffective.open_to_other_customers", lambda _: None):
         iam("CreateRole", RoleName="wide", AssumeRolePolicyDocument=text)
-    findings = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY, has_level=True))
+    findings = asyncio.run(protection_findings(iam.store.view, DEFAULT_KMS_KEY))
     assert any("also matches other customers" in finding.what for finding in findings)
 
 

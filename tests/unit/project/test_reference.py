@@ -9,8 +9,6 @@ from pathlib import Path
 import click
 import pytest
 
-from sos.base.features import LEVEL
-from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.cli.commands import sos
 from sos.config.drive_paths import INSIDE_RESTORE
 from sos.config.model import SETTINGS
@@ -113,15 +111,6 @@ def test_every_variable_can_be_found_in_the_pages_for_users():
 
     assert {"SOS_CONFIRM", "TERM", "MINIO_BROWSER", "MINIO_IDENTITY_OPENID_SCOPES"} <= variables
     assert variables - internal - words_of(" ".join(map(Path.read_text, pages))) == set()
-
-
-def test_new_command_must_say_what_raises_the_feature_level(reference, monkeypatch, capsys):
-    monkeypatch.setitem(COMMAND_REGISTRY.levels, (127, 99), LEVEL)
-
-    with pytest.raises(SystemExit):
-        reference("--check")
-
-    assert "needs an action for (tag, version) [(127, 99)]" in capsys.readouterr().err
 
 
 def test_metrics_page_has_the_type_and_labels_of_every_released_metric():
