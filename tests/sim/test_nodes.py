@@ -60,14 +60,17 @@ def test_no_promise_is_broken_by_whole_nodes(feature, record_property):
 
 
 @pytest.mark.parametrize(
-    ("versioning", "level"), [(True, "newest"), (False, "newest"), (False, "kept")]
+    ("versioning", "level", "ahead_s"),
+    [(True, "newest", 3600.0), (False, "newest", 3600.0), (False, "kept", 50.0)],
 )
-def test_lifecycle_removes_what_is_due_and_nothing_else(versioning, level, record_property):
-    """P36: the leader's clock jumps an hour ahead, and later the leader loses its power.
+def test_lifecycle_removes_what_is_due_and_nothing_else(
+    versioning, level, ahead_s, record_property
+):
+    """P36: the leader's clock jumps ahead, and later the leader loses its power.
 
-    The kept level has no trusted time, so only the majority of the clocks prevents an early expiry.
+    The trusted time tolerates 50 s, so only the majority of the clocks then prevents an expiry.
     """
-    faults = [Fault(1.0, "wall_clock", "leader", "", 3600.0), Fault(3.0, "power_cut", "leader")]
+    faults = [Fault(1.0, "wall_clock", "leader", "", ahead_s), Fault(3.0, "power_cut", "leader")]
     choices = {"versioning": versioning, "level": level, "load": "light", "timers": "short"}
 
     report = run_plain(1, faults=faults, lifecycle=True, **choices)

@@ -73,6 +73,7 @@ def test_count_survives_a_power_loss_and_omits_the_downtime(cluster):
 
 
 def test_level_waits_for_a_disconnected_member(cluster):
+    """P46."""
     cluster.world.run_for(20.0)
     cluster.heal({"n1", "n2"})
     assert cluster.levels_after(2 * WINDOW_S) == {LEVEL_SERVED_MIN}

@@ -1630,6 +1630,13 @@ MUTANTS: Final = (
         tests={"sim": ["test_setting_that_changes_before_the_commit_holds_for_the_upload[exempt]"]},
     ),
     Mutant(
+        name="M137",
+        bug="The feature level rises by itself while a member is disconnected.",
+        promises=("P46",),
+        edits=[Edit("UpgradeTimer.remaining_s", "len(times_s) < len(reports)", "False")],
+        tests={"sim": ["test_level_waits_for_a_disconnected_member"]},
+    ),
+    Mutant(
         name="M138",
         bug="The leader sends a retried write with fragments to members that cannot apply it.",
         promises=("P39",),

@@ -52,7 +52,7 @@ def test_every_promise_has_tests() -> None:
     text = (ROOT / "docs" / "contributing" / "promises.md").read_text()
     rows = re.findall(r"^\| (P\d+|-) \| .+? \| (.+) \| (.+) \|$", text, re.MULTILINE)
 
-    assert {f"P{number}" for number in range(1, 46)} == {row[0] for row in rows} - {"-"}
+    assert {f"P{number}" for number in range(1, 47)} == {row[0] for row in rows} - {"-"}
     for number, tests, bugs in rows:
         named = re.findall(r"`([\w/.]+)::(\w+)`", tests)
         assert named
