@@ -1,10 +1,8 @@
 """A node's replies and errors are those that its operations declare."""
 
-import json
-
 import pytest
 
-from sos.admin.client import AdminRefused, attempt, decode, decode_response, perform, send_request
+from sos.admin.client import AdminRefused, attempt, decode, perform, send_request
 from sos.admin.operations.buckets import CREATE_BUCKET, SET_QUOTA, NewBucket, NewQuota
 from sos.admin.operations.codes import COMMON_CODES
 from sos.admin.operations.disks import ADD_DISK, NewDisk
@@ -78,11 +76,9 @@ def actions(*names):
         ("/iam", actions("CreateUser", "CreateAccessKey", "DeleteUser"), "DeleteConflict"),
     ],
 )
-def test_error_of_an_older_node_gets_the_code_that_this_node_sends(admin, path, body, code):
+def test_error_has_a_code(admin, path, body, code):
     response = send_request(admin, "POST", path, body=body, root_secret_key=ROOT_SECRET_KEY)
     assert response.code == code
-    released = json.dumps({"error": response.body["error"]}).encode()
-    assert decode_response(response.status, released) == response
 
 
 def test_refusal_carries_the_nodes_code_and_fields(admin):

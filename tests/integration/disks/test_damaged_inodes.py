@@ -100,5 +100,6 @@ def test_replicas_and_fragments_are_repaired(tmp_path):
         check_all(cluster, objects)
         assert cluster.stop_node(first) == 0
         verified = run_sos(cluster, first, "verify", str(first.data))
-        assert verified.returncode == 0, verified.stdout
+        # The directory is intact, but has only one fragment of the encoded object.
+        assert verified.returncode == 3, verified.stdout
         assert "not a valid blob name" not in verified.stdout
