@@ -120,8 +120,7 @@ def test_key_for_one_folder_sees_no_figures_and_no_error(open_console, admin):
     expect(page.get_by_text("need the right to list all of it")).to_be_visible()
     expect(page.get_by_role("alert")).to_have_count(0)
     expect(page.get_by_role("main")).not_to_contain_text("KiB")
-    visit(page, "/overview")
-    expect(card(page, "Largest buckets")).to_contain_text("No bucket that you may list holds data")
+    expect(page.get_by_role("link", name="Overview")).to_have_count(0)
 
 
 def test_reader_of_one_bucket_sees_its_growth_but_no_totals(open_console, admin):
