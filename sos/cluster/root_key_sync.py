@@ -24,7 +24,7 @@ from sos.config.model import Config
 from sos.config.root_keys_file import RootPair
 from sos.host.filesystem import files
 from sos.host.filesystem.anchor import anchored
-from sos.host.filesystem.memory_file import MemoryFile
+from sos.host.filesystem.memory_file import HAS_SHARED_MEMORY, MemoryFile
 from sos.host.storage.disk import write_all
 from sos.host.storage.io_errors import raising_disk_full
 
@@ -51,7 +51,9 @@ class RootKeySync:
         self._given_key = "" if config.provisioning else config.secrets.root_access_key
         self._written: RootPair | None = None
         self._is_file_ahead = False
-        self._memory = MemoryFile(self._directory) if config.secrets.master_key else None
+        # Without shared memory, an ordinary file is the only way to learn a generated secret.
+        is_in_memory = config.secrets.master_key and HAS_SHARED_MEMORY
+        self._memory = MemoryFile(self._directory) if is_in_memory else None
         self._refreshing = asyncio.Lock()
         self._seldom = RateLimitedLog(clock)
         self._task: asyncio.Task[None] | None = None

@@ -3,6 +3,7 @@
 import os
 import secrets
 import shutil
+import sys
 import tempfile
 from contextlib import suppress
 from typing import Final
@@ -10,6 +11,7 @@ from typing import Final
 from sos.host.filesystem import files
 
 _SHARED_MEMORY: Final = "/dev/shm"  # noqa: S108 - only private directories are used there
+HAS_SHARED_MEMORY: Final = sys.platform == "linux"
 
 
 class MemoryFile:
