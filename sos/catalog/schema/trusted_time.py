@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.catalog.schema.fields import Codec, number
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.shared.since import Since
 
 # Times that differ by no more than this agree. A smaller jump of the clock goes unnoticed.
@@ -84,6 +85,7 @@ class TrustedTime(Struct, frozen=True, kw_only=True):
 
 
 @Since(LEVEL_TRUSTED_TIME)
+@footprint(no_keys)
 class RecordTime(Struct, frozen=True, kw_only=True):
     """Replace the record, unless it has changed since the proposer read ``if_revision``."""
 

@@ -3,11 +3,13 @@
 from msgspec import Struct
 
 from sos.base.features import LEVEL_PAGED_INLINE
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.catalog.schema.model import BlobId, NodeId
 from sos.catalog.schema.security.master_keys import RewrappedRow
 from sos.catalog.schema.security.node_tls import NodeTlsRecord
 
 
+@footprint(lambda report: None if report.lost else ())
 class ReportHolders(Struct, frozen=True, kw_only=True):
     """Report the replicas that ``node`` gained and lost.
 
@@ -25,6 +27,7 @@ class ReportHolders(Struct, frozen=True, kw_only=True):
     checked_index: int = 0
 
 
+@footprint(no_keys)
 class RaiseGcWatermark(Struct, frozen=True, kw_only=True):
     """Raise the GC watermark.
 

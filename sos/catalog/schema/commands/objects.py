@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
 from sos.catalog.schema.fields import BucketName, Codec, Md5, ObjectKey, Tags, text
+from sos.catalog.schema.footprints import footprint, own_key
 from sos.catalog.schema.model import (
     ALWAYS,
     SOURCE_ALWAYS,
@@ -26,6 +27,7 @@ from sos.catalog.schema.model import (
 from sos.shared.since import Since
 
 
+@footprint(own_key)
 class PutObject(Struct, frozen=True, kw_only=True):
     """Store ``body`` under ``key``. A body of None is an empty object."""
 
@@ -62,6 +64,7 @@ class SeenSource(NamedTuple):
     acl: str
 
 
+@footprint(own_key)
 class CopyObject(Struct, frozen=True, kw_only=True):
     """Make ``key`` share the source's blob. Apply looks up the source, so no blob id is included.
 
@@ -103,6 +106,7 @@ class CopyObject(Struct, frozen=True, kw_only=True):
     redirect_location: str | None = None  # That of the source, or in ``headers``, is ignored.
 
 
+@footprint(own_key)
 class DeleteObject(Struct, frozen=True, kw_only=True):
     """Delete a key, or permanently delete one ``version`` of it."""
 
@@ -135,6 +139,7 @@ class DeleteEntry(Struct, frozen=True, kw_only=True):
     size_bytes: Annotated[int | None, Since(LEVEL_TRUSTED_TIME)] = None
 
 
+@footprint(lambda command: [(command.bucket, entry.key) for entry in command.entries])
 class DeleteObjects(Struct, frozen=True, kw_only=True):
     """Delete many keys or versions at one log position."""
 

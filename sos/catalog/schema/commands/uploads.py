@@ -13,6 +13,7 @@ from sos.catalog.schema.fields import (
     Tags,
     fixed_bytes,
 )
+from sos.catalog.schema.footprints import footprint, no_keys, own_key
 from sos.catalog.schema.layout import base_codec
 from sos.catalog.schema.model import (
     ALWAYS,
@@ -28,6 +29,7 @@ from sos.catalog.schema.model import (
 )
 
 
+@footprint(no_keys)
 class CreateUpload(Struct, frozen=True, kw_only=True):
     """Begin a multipart upload. Its id consists of the log position and ``random``."""
 
@@ -46,6 +48,7 @@ class CreateUpload(Struct, frozen=True, kw_only=True):
     encryption: Encryption | None = None
 
 
+@footprint(no_keys)
 class UploadPart(Struct, frozen=True, kw_only=True):
     """Store part ``number`` of an upload, replacing any earlier part with that number."""
 
@@ -80,6 +83,7 @@ def listed_fields(parts: tuple[ListedPart, ...]) -> object:
     return _LISTED_PARTS.encode(parts)
 
 
+@footprint(own_key)
 class CompleteUpload(Struct, frozen=True, kw_only=True):
     """Create an object from the listed parts. A field is None if the client did not send it."""
 
@@ -97,6 +101,7 @@ class CompleteUpload(Struct, frozen=True, kw_only=True):
     own_objects_only: bool = False
 
 
+@footprint(no_keys)
 class AbortUpload(Struct, frozen=True, kw_only=True):
     """End a multipart upload and release its parts."""
 

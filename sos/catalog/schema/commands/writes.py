@@ -28,6 +28,7 @@ from sos.catalog.schema.commands.uploads import (
     UploadPart,
 )
 from sos.catalog.schema.fields import fixed_bytes
+from sos.catalog.schema.footprints import changed_keys, footprint
 from sos.catalog.schema.model import BlobBody
 from sos.catalog.schema.snapshots.bucket_tasks import StartFork, StartRollback
 from sos.catalog.schema.snapshots.history import CreateSnapshot, DeleteSnapshot
@@ -75,6 +76,7 @@ SnapshotWrite = CreateSnapshot | DeleteSnapshot | StartRollback | StartFork
 RetriedWrite = ConditionalWrite | SnapshotWrite
 
 
+@footprint(lambda command: changed_keys(command.write))
 class Idempotent(Struct, frozen=True, kw_only=True):
     """A write that takes effect at most once among all commands with the same ``fingerprint``."""
 
