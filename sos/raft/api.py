@@ -152,7 +152,7 @@ class RaftListener:
         """Fetch a snapshot: this node needs entries that the leader's log no longer has."""
 
     def publish_position(self) -> None:
-        """Publish the term, ``settled_last_index`` and ``acknowledged_index``.
+        """Publish ``RaftNode.settled_state``.
 
         Entries are about to be acknowledged, counted toward a commit, or treated as committed.
         """

@@ -8,6 +8,7 @@ identified by ``name@incarnation``, never by name alone.
 from collections.abc import Iterable
 from copy import replace
 from enum import Enum
+from functools import cached_property
 
 from msgspec import Struct
 
@@ -16,7 +17,7 @@ from sos.base.names.roles import Role
 from sos.catalog.schema.model import Member
 
 
-class MemberList(Struct, frozen=True, kw_only=True):
+class MemberList(Struct, frozen=True, kw_only=True, dict=True):
     """All members, sorted by node id. ``epoch`` is from the last `sos recover`, or 0."""
 
     members: tuple[Member, ...]
@@ -33,12 +34,12 @@ class MemberList(Struct, frozen=True, kw_only=True):
         """Return the list of ``members``, which may be in any order."""
         return cls(members=tuple(sorted(members, key=lambda member: member.node)), epoch=epoch)
 
-    @property
+    @cached_property
     def nodes(self) -> frozenset[str]:
         """All members, including the storage nodes."""
         return frozenset(member.node for member in self.members)
 
-    @property
+    @cached_property
     def voters(self) -> frozenset[str]:
         return frozenset(member.node for member in self.members if member.is_voter)
 

@@ -22,6 +22,8 @@ from math import inf
 from random import Random
 from typing import Final, assert_never
 
+from msgspec import Struct
+
 from sos.base.errors import EXIT_BUG, EXIT_DAMAGE, EXIT_DISK, Corruption, FatalStop
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.slowdown import Slowdown
@@ -61,6 +63,17 @@ from sos.raft.steps import Worker
 SWEEP_S: Final = 0.1  # The interval between checks for expired proposals and barriers.
 _PROBE_AFTER_S: Final = 0.5  # A leader whose apply takes this long tests its disk with a no-op.
 _IDLE_AFTER_S: Final = 0.25  # A node is not idle for this long after it has applied an entry.
+
+
+class SettledState(Struct, frozen=True, kw_only=True):
+    """A node's role and indexes at one moment. Its log ends in ``term``."""
+
+    members: MemberList  # It is committed and applied.
+    term: int
+    is_leader: bool
+    last_index: int  # The last entry, durable or not.
+    acknowledged_index: int | None  # As ``RaftNode.acknowledged_index``.
+    applied_index: int
 
 
 class RaftNode:
@@ -272,21 +285,32 @@ class RaftNode:
         index = self._log.synced_index
         return index, self._log.term_at(index)
 
-    @property
-    def settled_last_index(self) -> int | None:
-        """The last index of the log, durable or not, if a quorum read may count this node.
+    def settled_state(self) -> SettledState | None:
+        """Return the state that a quorum read counts, or None if it must not count this node.
 
         It is None until the log ends in the current term and its member list is applied, and while
         no leader is known.
         """
         engine = self._engine
+        membership = self._membership
         last_index = self._log.last_index
+        term = engine.term()
         is_settled = (
-            self._log.term_at(last_index) == engine.term()
-            and self._membership.is_applied
+            self._log.term_at(last_index) == term
+            and membership.is_applied
             and engine.leader() is not None
         )
-        return last_index if is_settled else None
+        if not is_settled:
+            return None
+        is_leader = engine.is_leader()
+        return SettledState(
+            members=membership.effective,
+            term=term,
+            is_leader=is_leader,
+            last_index=last_index,
+            acknowledged_index=self.acknowledged_index if is_leader else None,
+            applied_index=engine.applied_index(),
+        )
 
     @property
     def members(self) -> MemberList:

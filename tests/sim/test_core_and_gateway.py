@@ -81,7 +81,7 @@ def test_conditional_put_applies_once_wherever_the_link_breaks(
         streams.cut_off(end)
 
     monkeypatch.setattr(streams, "send", breaking)
-    monkeypatch.setattr(RaftNode, "settled_last_index", None)  # Every read then uses the link.
+    monkeypatch.setattr(RaftNode, "settled_state", lambda _: None)  # Every read uses the link.
     for message in count(1):
         left = message
         run.put("before", _INLINE_BYTES, WriteCondition(if_match=run.stored["before"]))

@@ -9,16 +9,29 @@ and no gateway outlives its supervisor.
 """
 
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Final
+
+from msgspec import Struct
 
 from sos.base.timing.clock import Clock
 from sos.cluster.local_member import LocalMember
 from sos.link.position import Page, Position, members_digest, write_position
-from sos.raft.member_list import MemberList
+from sos.raft.node import SettledState
 
 # The gateways stop using the position of a core that has not ticked for about this long.
 _VALID_S: Final = 1.0
 _RENEW_S: Final = 0.25
+
+_voters_digest: Final = lru_cache(maxsize=1)(members_digest)
+
+
+class _Inputs(Struct, frozen=True):
+    """Everything that a position depends on."""
+
+    state: SettledState
+    generation: int
+    expires_s: float
 
 
 class PositionPublisher:
@@ -31,9 +44,7 @@ class PositionPublisher:
         self._page = page
         self._clock = clock
         self._is_fenced = is_fenced
-        self._members: MemberList | None = None
-        self._digest: bytes | None = None  # None while this node is not in the member list.
-        self._published: Position | None = None
+        self._inputs: _Inputs | None = None  # What the page shows. None if the page is empty.
         self._expires_s = 0.0
         self._has_caught_up = False
         self._is_catching_up = False
@@ -41,10 +52,10 @@ class PositionPublisher:
 
     def publish(self) -> None:
         """Write the current position. Raft calls this through ``RaftListener.publish_position``."""
-        position = self._position()
-        if position != self._published:
-            self._published = position
-            write_position(self._page, position)
+        inputs = self._read_inputs()
+        if inputs != self._inputs:
+            self._inputs = inputs
+            write_position(self._page, None if inputs is None else _position(inputs))
 
     def catch_up(self) -> None:
         """Request the read barrier that must pass once before a position is published.
@@ -60,29 +71,30 @@ class PositionPublisher:
         self._is_catching_up = False
         self._has_caught_up = index is not None
 
-    def _position(self) -> Position | None:
-        member = self._member
-        raft = member.raft
-        last_index = raft.settled_last_index
-        if last_index is None or not self._has_caught_up or self._is_fenced():
+    def _read_inputs(self) -> _Inputs | None:
+        consensus = self._member.consensus
+        state = consensus.raft.settled_state()
+        if state is None or not self._has_caught_up or self._is_fenced():
             return None
-        members = raft.members
-        if members is not self._members:
-            self._members = members
-            self._digest = members_digest(members.voters) if member.node in members.nodes else None
-        if self._digest is None:
+        if self._member.node not in state.members.nodes:
             return None
         expires_s = self._clock.monotonic() + _VALID_S
         if expires_s - self._expires_s >= _RENEW_S:
             self._expires_s = expires_s
-        return Position(
-            members.epoch,
-            raft.term,
-            raft.is_leader,
-            self._digest,
-            last_index,
-            raft.acknowledged_index or 0,
-            raft.applied_index,
-            member.store.generation,
-            self._expires_s,
-        )
+        return _Inputs(state, consensus.store.generation, self._expires_s)
+
+
+def _position(inputs: _Inputs) -> Position:
+    """Derive the position. It sees only ``inputs``, so equal inputs need no new position."""
+    state = inputs.state
+    return Position(
+        state.members.epoch,
+        state.term,
+        state.is_leader,
+        _voters_digest(state.members.voters),
+        state.last_index,
+        state.acknowledged_index or 0,
+        state.applied_index,
+        inputs.generation,
+        inputs.expires_s,
+    )

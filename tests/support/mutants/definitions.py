@@ -1229,9 +1229,9 @@ MUTANTS: Final = (
         promises=("P8",),
         edits=[
             Edit(
-                "PositionPublisher._position",
-                "raft.acknowledged_index",
-                "raft.is_leader and raft.commit_index",
+                "RaftNode.settled_state",
+                "self.acknowledged_index",
+                "self.commit_index",
             )
         ],
         tests={"sim": ["test_new_leader_does_not_answer_with_an_outdated_commit_index"]},
