@@ -388,6 +388,7 @@ def _names(*texts: str) -> list[str]:
 QUICK: Final = _names(
     *(feature.quick for feature in FEATURES.values()),
     _RELEASES_QUICK,
+    "sim/test_work_budget.py",
     "mutants/test_caught.py::*[M3]",
 )
 FULL: Final = QUICK + _names(
