@@ -21,6 +21,7 @@ from sos.catalog.schema.results import Rejection, Result
 from sos.link import protocol as m
 from sos.link.address import Address
 from sos.link.disk_waits import DiskWaits
+from sos.link.key_filter import BucketAndKey, may_contain
 from sos.link.pending import BarrierRounds, Operations
 from sos.link.protocol import (
     VERSION,
@@ -82,6 +83,8 @@ class CoreLink:
         self._hello = encode_frame(m.Hello(VERSION, gateway, token))
         self._operations = Operations(clock=clock, slowdown=slowdown, session=ids.random_bytes(8))
         self._rounds = BarrierRounds(clock=clock, slowdown=slowdown)
+        # Key barriers have their own rounds, so they never queue behind one that waits for apply.
+        self._key_rounds = BarrierRounds(clock=clock, slowdown=slowdown)
         self._unsent_catch_up: m.CatchUp | None = None
         self._on_catch_up_ended: Callable[[], None] | None = None
         self._reports: dict[int, asyncio.Future[None]] = {}
@@ -129,6 +132,7 @@ class CoreLink:
             self._transport.abort()
         self._operations.end_all()
         self._rounds.end_all()
+        self._key_rounds.end_all()
         self._address.close()
 
     async def end_jobs(self) -> None:
@@ -183,11 +187,15 @@ class CoreLink:
             raise OutcomeUnknown("the catalog no longer remembers this request")
         return result
 
-    async def barrier(self) -> Barrier:
+    async def barrier(self, key: BucketAndKey | None = None) -> Barrier:
         """Return a catalog position that covers all writes acknowledged so far.
 
-        Raises: Unavailable.
+        With a ``key``, it may lack writes to other keys. Raises: Unavailable.
         """
+        if key is not None:
+            barrier = await self._key_rounds.join(READ_BARRIER_S_MAX, self._schedule_flush)
+            if not may_contain(barrier.skipped_keys, key):
+                return barrier
         return await self._rounds.join(READ_BARRIER_S_MAX, self._schedule_flush)
 
     def is_delayed_by_disks(self) -> bool:
@@ -200,8 +208,8 @@ class CoreLink:
     def _timeout_error(self, text: str) -> Unavailable:
         return SlowDisk(text) if self.is_delayed_by_disks() else NoMajority(text)
 
-    def catch_up(self, term: int, index: int, on_ended: Callable[[], None]) -> bool:
-        """Ask the core to apply ``index``, which the leader of ``term`` has committed.
+    def catch_up(self, request: m.CatchUp, on_ended: Callable[[], None]) -> bool:
+        """Ask the core to reach an index that a leader has committed.
 
         Returns False if the core is disconnected, or has not answered the previous request. A lost
         connection drops the request without a call of ``on_ended``, because the next core may be in
@@ -209,7 +217,7 @@ class CoreLink:
         """
         if self._transport is None or self._on_catch_up_ended is not None:
             return False
-        self._unsent_catch_up = m.CatchUp(term, index)
+        self._unsent_catch_up = request
         self._on_catch_up_ended = on_ended
         self._schedule_flush()
         return True
@@ -336,6 +344,9 @@ class CoreLink:
         round_number = self._rounds.begin()
         if round_number is not None:
             frames.append(encode_frame(m.BarrierRequest(round_number)))
+        round_number = self._key_rounds.begin()
+        if round_number is not None:
+            frames.append(encode_frame(m.BarrierRequest(round_number, is_for_keys=True)))
         if self._unsent_catch_up is not None:
             frames.append(encode_frame(self._unsent_catch_up))
             self._unsent_catch_up = None
@@ -346,7 +357,7 @@ class CoreLink:
         """Send the disk's health and schedule the next heartbeat. Start the sweep for barriers."""
         # Reschedule first, so that a failure below does not stop the timer.
         self._heartbeat = self._loop.call_later(_HEARTBEAT_S, self._send_heartbeat)
-        if not self._rounds.is_empty:  # A barrier's deadline spans several heartbeats.
+        if self._are_barriers_waiting:  # A barrier's deadline spans several heartbeats.
             self._schedule_sweep()
         wait_s = max(takewhile(self.is_disk_behind, _DISK_WAITS_S), default=0.0)
         if wait_s:
@@ -364,6 +375,10 @@ class CoreLink:
         )
         self.send_traffic()
 
+    @property
+    def _are_barriers_waiting(self) -> bool:
+        return not (self._rounds.is_empty and self._key_rounds.is_empty)
+
     def _schedule_sweep(self) -> None:
         if self._sweeper is None:
             self._sweeper = self._loop.call_later(_SWEEP_S, self._sweep)
@@ -371,15 +386,17 @@ class CoreLink:
     def _sweep(self) -> None:
         """Fail the expired requests. This repeats while any request is pending."""
         self._sweeper = None
-        if self._operations.is_empty and self._rounds.is_empty:
+        if self._operations.is_empty and not self._are_barriers_waiting:
             return
         self._schedule_sweep()
         self._operations.expire(self._timeout_error)
-        self._rounds.expire(
+        error = (
             NodeFull("no room for log entries")
             if self.state.is_disk_full
             else self._timeout_error("no read barrier within its deadline")
         )
+        self._rounds.expire(error)
+        self._key_rounds.expire(error)
 
     # --- connection -------------------------------------------------------------------------------
     async def _run(self) -> None:
@@ -410,6 +427,7 @@ class CoreLink:
         self._transport = None
         self._operations.connection_lost()
         self._rounds.connection_lost()
+        self._key_rounds.connection_lost()
         self._unsent_catch_up = self._on_catch_up_ended = None
         for answer in self._reports.values():
             if not answer.done():
@@ -436,13 +454,13 @@ class CoreLink:
                 self._on_catch_up_ended = None
                 on_ended()
             case m.BarrierPassed():
-                self.note_applied(message.index)
                 barrier = Barrier(generation=message.generation, index=message.index)
-                self._rounds.passed(message.round_number, barrier)
-                if self._rounds.has_next_waiters:
-                    self._schedule_flush()
+                self._pass_round(self._rounds, message.round_number, barrier)
+            case m.KeyBarrierPassed():
+                self._pass_round(self._key_rounds, message.round_number, _key_barrier(message))
             case m.BarrierFailed():
-                self._rounds.failed(message.round_number)
+                rounds = self._key_rounds if message.is_for_keys else self._rounds
+                rounds.failed(message.round_number)
                 self._loop.call_later(_RETRY_S, self._schedule_flush)
             case m.State():
                 self._take_state(message.state)
@@ -464,6 +482,12 @@ class CoreLink:
                 self.send(m.Metrics(message.scrape, samples))
             case _:
                 raise ProtocolError(f"unexpected {type(message).__name__}")
+
+    def _pass_round(self, rounds: BarrierRounds, round_number: int, barrier: Barrier) -> None:
+        self.note_applied(barrier.index)
+        rounds.passed(round_number, barrier)
+        if rounds.has_next_waiters:
+            self._schedule_flush()
 
     def _send_trace(self, message: m.TracePoll) -> None:
         if (batch := self._answer_trace(message.poll)) is not None:
@@ -521,6 +545,15 @@ class CoreLink:
             self.send(m.JobDone(job.job_id, error=text))
             return
         self.send(m.JobDone(job.job_id, result))
+
+
+def _key_barrier(passed: m.KeyBarrierPassed) -> Barrier:
+    return Barrier(
+        generation=passed.generation,
+        index=passed.applied_index,
+        read_index=passed.read_index if passed.read_index > passed.applied_index else 0,
+        skipped_keys=int.from_bytes(passed.skipped_keys),
+    )
 
 
 class _ClientProtocol(asyncio.Protocol):

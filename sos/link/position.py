@@ -13,10 +13,11 @@ from mmap import mmap
 from typing import Final, NamedTuple
 
 from sos.base.checksum import crc64nvme
+from sos.link.key_filter import FILTER_BYTES
 
 type Page = mmap | bytearray
 
-_RECORD: Final = struct.Struct(">QQ?16sQQQQd")
+_RECORD: Final = struct.Struct(f">QQ?16sQQQQd?{FILTER_BYTES}s")
 _CHECKSUM_BYTES: Final = 8
 PAGE_BYTES: Final = _RECORD.size + _CHECKSUM_BYTES
 _EMPTY: Final = bytes(PAGE_BYTES)
@@ -37,6 +38,9 @@ class Position(NamedTuple):
     generation: int
     # The monotonic time at which the core counts as stalled. Safety does not depend on it.
     expires_s: float
+    # The filter of the entries above ``applied_index``, up to ``last_index``. It is None until a
+    # gateway asks for it with a ``CatchUp`` or a key barrier, and again some entries later.
+    unapplied_keys: int | None = None
 
 
 def members_digest(nodes: Iterable[str]) -> bytes:
@@ -54,7 +58,9 @@ def write_position(page: Page, position: Position | None) -> None:
     if position is None:
         page[:] = _EMPTY
     else:
-        record = _RECORD.pack(*position)
+        keys = position.unapplied_keys
+        filter_bytes = b"" if keys is None else keys.to_bytes(FILTER_BYTES)
+        record = _RECORD.pack(*position[:-1], keys is not None, filter_bytes)
         page[:] = record + _checksum(record)
 
 
@@ -74,8 +80,13 @@ class PositionReader:
             checksum = content[_RECORD.size :]
             is_valid = content != _EMPTY and _checksum(record) == checksum
             self._content = content
-            self._position = Position(*_RECORD.unpack(record)) if is_valid else None
+            self._position = _decode(record) if is_valid else None
         return self._position
+
+
+def _decode(record: bytes | bytearray) -> Position:
+    *fields, has_filter, filter_bytes = _RECORD.unpack(record)
+    return Position._make((*fields, int.from_bytes(filter_bytes) if has_filter else None))
 
 
 def _checksum(record: bytes | bytearray) -> bytes:

@@ -21,6 +21,7 @@ from sos.base.reporting.trace import Batch, Poll
 from sos.base.reporting.traffic import Traffic
 from sos.catalog.schema.model import BlobId, Member, NodeId
 from sos.catalog.schema.replicas.placement import FULL_REPLICATION, PlacementPolicy
+from sos.link.key_filter import NO_KEYS
 from sos.net.tls_state import TlsState
 
 _LENGTH: Final = struct.Struct(">I")
@@ -68,10 +69,16 @@ def answer_of(number: int) -> Answer:
 
 # --- values ---------------------------------------------------------------------------------------
 class Barrier(Struct, frozen=True, kw_only=True):
-    """A catalog view is current if it has ``generation`` and has applied ``index``, or is newer."""
+    """A catalog view is current if it has ``generation`` and has applied ``index``, or is newer.
+
+    A key barrier may have skipped the entries above ``index``, up to ``read_index``. The view is
+    then current only for the keys that the filter ``skipped_keys`` lacks.
+    """
 
     generation: int
     index: int
+    read_index: int = 0  # It is 0 if no entry was skipped.
+    skipped_keys: int = NO_KEYS
 
 
 class MemberState(Member, frozen=True, kw_only=True):
@@ -140,7 +147,10 @@ class Propose(Message, frozen=True, tag=2):
 
 
 class BarrierRequest(Message, frozen=True, tag=3):
+    """Ask for a read barrier. Key barriers have their own series of rounds."""
+
     round_number: int
+    is_for_keys: bool = False
 
 
 class Holders(Message, frozen=True, tag=4):
@@ -203,6 +213,7 @@ class CatchUp(Message, frozen=True, tag=14):
 
     term: int
     index: int
+    is_for_keys: bool  # The reads need the index only in the log, and a filter in the position.
 
 
 class TraceBatch(Message, frozen=True, tag=15):
@@ -247,8 +258,19 @@ class BarrierPassed(Message, frozen=True, tag=34):
     index: int
 
 
+class KeyBarrierPassed(Message, frozen=True, tag=60):
+    """The fields of a ``Barrier``. The read index may be applied or not."""
+
+    round_number: int
+    generation: int
+    applied_index: int
+    read_index: int
+    skipped_keys: bytes
+
+
 class BarrierFailed(Message, frozen=True, tag=35):
     round_number: int
+    is_for_keys: bool = False
 
 
 class CatchUpEnded(Message, frozen=True, tag=41):

@@ -33,6 +33,24 @@ class EntryKind(Enum):
     MEMBERS = 2
 
 
+class DecodedPayload(Protocol):
+    """A payload in the form in which the state machine applies it."""
+
+    @property
+    def is_bulk(self) -> bool:
+        """Whether the entry reads so much that it is applied in the thread on any disk."""
+        ...
+
+    @property
+    def is_slow_to_apply(self) -> bool:
+        """Whether the entry takes longer to apply than the state machine takes to commit.
+
+        Such an entry is committed at once. If it were batched with later entries, the next reader
+        would wait for all of that work.
+        """
+        ...
+
+
 class LogEntry(Struct, frozen=True, kw_only=True):
     """A committed entry. ``payload`` includes the kind byte, and is empty for a no-op."""
 
@@ -40,6 +58,7 @@ class LogEntry(Struct, frozen=True, kw_only=True):
     term: int
     kind: EntryKind
     payload: bytes
+    decoded: DecodedPayload | None = None  # The result of ``RaftListener.decode``.
 
 
 # (command, index, term). PySyncObj reads the fields by position.
@@ -71,6 +90,10 @@ class Log(LogView, Protocol):
 
     def entries_at_hand(self, first: int, count_max: int, bytes_max: int) -> list[Entry]:
         """Like ``read_entries``, but on a slow disk queue the read and return no entries."""
+        ...
+
+    def cached_entries(self, first: int, count_max: int, bytes_max: int) -> list[Entry]:
+        """Like ``read_entries``, but return no entries instead of reading from the disk."""
         ...
 
     def read_entries(self, first: int, count_max: int, bytes_max: int) -> list[Entry]: ...
@@ -181,20 +204,12 @@ class RaftListener:
         """
         return True
 
-    def is_bulk(self, payload: bytes, /) -> bool:
-        """Whether ``payload`` reads so much that it is applied in the thread on any disk."""
-        return False
+    def decode(self, payload: bytes, /) -> DecodedPayload | None:
+        """Decode any payload ahead of apply, or return None. The entry may never be committed."""
+        return None
 
-    def prefetch(self, index: int, payload: bytes, /) -> None:
+    def prefetch(self, index: int, decoded: DecodedPayload | None, /) -> None:
         """Start to cache what an uncommitted entry will read. Called only on a slow disk."""
-
-    def is_slow_to_apply(self, payload: bytes, /) -> bool:
-        """Whether ``payload`` takes longer to apply than the state machine takes to commit.
-
-        Such an entry is committed at once. If it were batched with later entries, the next reader
-        would wait for all of that work.
-        """
-        return False
 
 
 class RefusedReason(Enum):

@@ -17,7 +17,8 @@ from sos.base.errors import EXIT_BUG, FatalStop
 from sos.base.features import LEVEL_UNKNOWN, check_level
 from sos.base.limits import KIB
 from sos.base.timing.clock import Clock
-from sos.raft.api import Entry, EntryKind, Log, LogEntry, RaftSettings, StateMachine
+from sos.raft.api import DecodedPayload, Entry, EntryKind, Log, LogEntry, RaftSettings, StateMachine
+from sos.raft.decoded import DecodedPayloads
 from sos.raft.engine import COMMAND, NO_OP, RaftEngine
 from sos.raft.membership import Membership
 from sos.raft.proposals import PROPOSED_KINDS, Proposals
@@ -53,16 +54,15 @@ class Applier:
         proposals: Proposals,
         clock: Clock,
         settings: RaftSettings,
+        payloads: DecodedPayloads,
         wake: Callable[[], None],
         flush_results: Callable[[], None],
         has_space: Callable[[], bool],
-        is_slow_to_apply: Callable[[bytes], bool],
         on_applied: Callable[[int], None] = lambda _: None,
-        is_bulk: Callable[[bytes], bool] = lambda _: False,
-        prefetch: Callable[[int, bytes], None] = lambda *_: None,
+        prefetch: Callable[[int, DecodedPayload | None], None] = lambda *_: None,
         worker: Worker | None = None,
     ) -> None:
-        """``RaftListener`` documents the last six callbacks."""
+        """``RaftListener`` documents the last four callbacks."""
         self._engine = engine
         self._log = log
         self._machine = machine
@@ -70,12 +70,11 @@ class Applier:
         self._proposals = proposals
         self._clock = clock
         self._settings = settings
+        self._payloads = payloads
         self._wake = wake
         self._flush_results = flush_results
         self._has_space = has_space
-        self._is_slow_to_apply = is_slow_to_apply
         self._on_applied = on_applied
-        self._is_bulk = is_bulk
         self._prefetch = prefetch
         self._prefetched_index = 0
         self._runner = StepRunner(worker)
@@ -143,8 +142,8 @@ class Applier:
         self._prefetched_index = self._log.last_index
         if (count := self._prefetched_index - first + 1) > 0:
             entries = self._log.entries_at_hand(first, count, self._settings.apply_bytes_max)
-            for command, index, _ in entries:
-                self._prefetch(index, command[1:])
+            for entry in entries:
+                self._prefetch(entry[1], self._payloads.peek(entry))
 
     def _batch(self) -> Steps[None]:
         engine = self._engine
@@ -226,9 +225,10 @@ class Applier:
             is_full = applied_bytes and applied_bytes + run_bytes > settings.apply_bytes_max
             if is_full or not entries:
                 return first - 1
-            if self._runner.can_move_to_thread and self._may_block(entries):
+            log_entries = [decode_entry(entry, self._payloads.take(entry)) for entry in entries]
+            if self._runner.can_move_to_thread and self._may_block(log_entries):
                 yield from self._leave_loop(first - 1)
-            if not (yield from self._apply(entries)):
+            if not (yield from self._apply(entries, log_entries)):
                 self._lacked_space = True
                 return first - 1
             first += len(entries)
@@ -236,9 +236,12 @@ class Applier:
             if first == stop or self._clock.monotonic() >= ends_s:
                 return first - 1
 
-    def _may_block(self, entries: list[Entry]) -> bool:
+    def _may_block(self, entries: list[LogEntry]) -> bool:
         """Whether applying may block the loop, because the disk is slow or an entry is bulk."""
-        return self._runner.is_disk_slow or any(self._is_bulk(entry[0][1:]) for entry in entries)
+        for entry in entries:
+            if entry.decoded is not None and entry.decoded.is_bulk:
+                return True
+        return self._runner.is_disk_slow
 
     def _leave_loop(self, held: int) -> Steps[None]:
         """Continue in the thread. A transaction that the loop began must end on the loop."""
@@ -247,9 +250,8 @@ class Applier:
             yield from self._commit(held)
         self._runner.move_to_thread()
 
-    def _apply(self, entries: list[Entry]) -> Steps[bool]:
+    def _apply(self, entries: list[Entry], log_entries: list[LogEntry]) -> Steps[bool]:
         """Apply the entries and answer their proposers. Return False if there is no space."""
-        log_entries = [decode_entry(entry) for entry in entries]
 
         def check_and_apply() -> object:  # One call saves a change of thread.
             has_space = self._is_space_checked or self._has_space()
@@ -294,10 +296,14 @@ class Applier:
         entries = self._log.entries_at_hand(
             seen + 1, commit_index - seen, self._settings.apply_bytes_max
         )
-        return any(self._is_slow_to_apply(command[1:]) for command, _, _ in entries)
+        for entry in entries:
+            decoded = self._payloads.peek(entry)
+            if decoded is not None and decoded.is_slow_to_apply:
+                return True
+        return False
 
 
-def decode_entry(entry: Entry) -> LogEntry:
+def decode_entry(entry: Entry, decoded: DecodedPayload | None = None) -> LogEntry:
     """Decode a journal entry. Raises: NewerFormat or FatalStop if its kind is unknown."""
     command, index, term = entry
     if command == NO_OP:
@@ -307,4 +313,4 @@ def decode_entry(entry: Entry) -> LogEntry:
         check_level(f"log entry {index}", LEVEL_UNKNOWN)
     if kind is None:
         raise FatalStop(f"entry {index} is of an unknown kind", exit_code=EXIT_BUG)
-    return LogEntry(index=index, term=term, kind=kind, payload=command[1:])
+    return LogEntry(index=index, term=term, kind=kind, payload=command[1:], decoded=decoded)

@@ -258,6 +258,11 @@ class Follower:
         return self._leader_commit
 
     # --- commit -----------------------------------------------------------------------------------
+    @property
+    def leader_commit(self) -> int:
+        """The last entry of the local log, synced or not, that a leader has committed."""
+        return self._leader_commit
+
     def note_leader_commit(self, index: int) -> None:
         """Record that the entries up to ``index`` are committed and in the local log."""
         self._leader_commit = max(self._leader_commit, index)

@@ -30,6 +30,7 @@ from sos.base.timing.slowdown import Slowdown
 from sos.raft import messages as m
 from sos.raft.api import (
     BarrierDone,
+    DecodedPayload,
     Links,
     Log,
     NodeId,
@@ -42,6 +43,7 @@ from sos.raft.api import (
     StateMachine,
 )
 from sos.raft.apply import Applier
+from sos.raft.decoded import DecodedPayloads
 from sos.raft.election import Election
 from sos.raft.engine import NO_OP, RaftEngine, check_library
 from sos.raft.follower import Follower
@@ -206,6 +208,7 @@ class RaftNode:
             slowdown=self._slowdown,
             settings=settings,
         )
+        self._payloads = DecodedPayloads(self.listener.decode)
         self._applier = Applier(
             engine=engine,
             log=log,
@@ -214,12 +217,11 @@ class RaftNode:
             proposals=self._proposals,
             clock=clock,
             settings=settings,
+            payloads=self._payloads,
             wake=self._wake,
             flush_results=self._flush_results,
             has_space=self.listener.has_apply_space,
-            is_slow_to_apply=lambda payload: self.listener.is_slow_to_apply(payload),
             on_applied=self.listener.on_applied,
-            is_bulk=self.listener.is_bulk,
             prefetch=self.listener.prefetch,
             worker=apply_worker,
         )
@@ -273,6 +275,30 @@ class RaftNode:
     @property
     def applied_index(self) -> int:
         return self._engine.applied_index()
+
+    @property
+    def last_index(self) -> int:
+        """The last index of the log, durable or not."""
+        return self._log.last_index
+
+    @property
+    def logged_commit_index(self) -> int:
+        """The last committed entry of the log. Unlike ``commit_index``, it may be unsynced."""
+        return max(self._engine.commit_index(), self._follower.leader_commit)
+
+    def holds(self, index: int, term: int) -> bool:
+        """Whether the log holds the entry of ``term`` at the unapplied ``index``."""
+        return index <= self._log.last_index and self._log.term_at(index) == term
+
+    def decoded_entries(
+        self, first: int, last: int
+    ) -> list[tuple[int, int, DecodedPayload | None]]:
+        """Return the index, term and decoded payload of each entry from ``first`` to ``last``.
+
+        The list ends early after one batch, and is empty if the entries are no longer in memory.
+        """
+        entries = self._log.cached_entries(first, last - first + 1, self._settings.apply_bytes_max)
+        return [(entry[1], entry[2], self._payloads.peek(entry)) for entry in entries]
 
     @property
     def last_applied(self) -> tuple[int, int]:
@@ -458,18 +484,19 @@ class RaftNode:
                 self.apply_promptly(index)
             done(index)
 
-        self._read_index.add(answered)
+        self.request_read_index(answered)
+
+    def request_read_index(self, done: BarrierDone) -> None:
+        """Like ``barrier``, but let the entries up to the index wait for their batch."""
+        self._read_index.add(done)
         self._guarded(self._read_index.tick)  # The request does not need to wait for the next tick.
 
     def learn_commit(self, term: int, index: int) -> bool:
-        """Apply up to ``index`` promptly, which the leader of ``term`` has committed.
+        """Note that the leader of ``term`` has committed ``index``.
 
         Returns False if the local log is not known to hold the committed entries.
         """
-        if index > max(self._follower.on_read_index(term, index), self._engine.commit_index()):
-            return False
-        self.apply_promptly(index)
-        return True
+        return index <= max(self._follower.on_read_index(term, index), self._engine.commit_index())
 
     def apply_promptly(self, index: int) -> None:
         """Make the committed entries up to ``index`` visible without waiting for a batch."""
@@ -914,6 +941,7 @@ class RaftNode:
         self._membership.reset(point.index, members)
         self._proposals.skipped_to(point.index)
         self._follower.installed(point.index)
+        self._payloads.clear()
 
     def _guarded(self, action: Callable[[], None]) -> None:
         """Run ``action``, and turn every exception into FatalStop so replicas cannot diverge."""

@@ -110,7 +110,7 @@ def test_write_is_answered_before_an_immediate_catalog_commit(
         commit()
 
     monkeypatch.setattr(leader.store, "commit", slowly)
-    leader.member.raft.listener.is_slow_to_apply = lambda _: True
+    monkeypatch.setattr(leader.member.raft._applier, "_has_slow_entry", lambda *_: True)
     began = run.cluster.world.now
 
     run.put("new", _INLINE_BYTES)

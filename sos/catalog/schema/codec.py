@@ -42,7 +42,6 @@ from sos.catalog.schema.released.commands import (
     ENCODED_TAG,
     IDEMPOTENT_TAG,
     IF_DELETED_TAG,
-    REPORT_HOLDERS_TAG,
     TRANSACT_TAG,
 )
 from sos.catalog.schema.released.results import COMPACT_RESULT_DECODERS, encode_compact_result
@@ -58,8 +57,6 @@ _MEMBERS_PREFIX: Final = bytes([MEMBERS])
 
 # --- commands -------------------------------------------------------------------------------------
 _LEVEL_OF_START: Final = {bytes(start): level for start, level in COMMAND_REGISTRY.levels.items()}
-# A report of this size has about 32 blob ids, and takes as long to apply as a commit takes.
-_LONG_REPORT_BYTES: Final = 600
 _MANY_KEYS_TAGS: Final = tuple(
     bytes([tag]) for tag in (DELETE_OBJECTS_TAG, BYPASS_TAG, IF_DELETED_TAG, TRANSACT_TAG)
 )
@@ -76,17 +73,6 @@ def encode_command(command: Command) -> bytes:
 def decode_command(data: bytes) -> Command:
     """Return the command in ``data``. Raises: PackingError."""
     return decode_versioned(COMMAND_REGISTRY.decoders, data, "command")
-
-
-def _is_long_report(data: bytes) -> bool:
-    """Return whether ``data`` is a ``ReportHolders`` with as many blobs as a resync batch."""
-    if len(data) <= _LONG_REPORT_BYTES:
-        return False
-    if data[1] == EXTENDED_TAG:
-        match unpack(data):
-            case [_, _, bytes(base), _]:
-                return base[1:2] == bytes([REPORT_HOLDERS_TAG])
-    return data[1] == REPORT_HOLDERS_TAG
 
 
 def command_weight(data: bytes) -> int:
@@ -186,14 +172,6 @@ def decode_entry_rows(payload: bytes) -> list[tuple[bytes, int, bytes]]:
     if type(rows) is not list or len(rows) > OPERATIONS_MAX:
         raise refuse("operations entry")
     return check_request_rows(rows, number_max=NUMBER_MAX)
-
-
-def has_long_report(payload: bytes) -> bool:
-    """Return whether a log entry reports many replicas, as in a resync. Accepts any bytes."""
-    try:
-        return any(_is_long_report(command) for _, _, command in decode_entry_rows(payload))
-    except PackingError:
-        return False
 
 
 # --- members and formation ------------------------------------------------------------------------

@@ -9,7 +9,7 @@ commands are. The thread reads ahead of those batches too.
 
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
@@ -21,9 +21,7 @@ from sos.catalog.rules import decide
 from sos.catalog.rules.replicas.blob import References
 from sos.catalog.rules.view import DeleteRow, PutRow, ReleaseParts
 from sos.catalog.schema import keys
-from sos.catalog.schema.bulk_commands import bulk_candidates
-from sos.catalog.schema.codec import decode_command
-from sos.catalog.schema.commands import Position
+from sos.catalog.schema.commands import Command, Position
 from sos.catalog.schema.model import UploadId
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.catalog.store.environment import Transaction
@@ -47,11 +45,10 @@ class Prefetcher:
         self._is_closed = False
         self._last_parts: dict[UploadId, int] = {}  # How far each released upload has been read.
 
-    def add(self, index: int, payload: bytes) -> None:
-        """Queue an entry, unless the thread is far behind."""
+    def add(self, index: int, commands: Sequence[Command]) -> None:
+        """Queue an entry's ``many_rows_commands``, unless the thread is far behind."""
         while self._queued and self._queued[0].done():
             self._queued.popleft()
-        commands = [command for command, _ in bulk_candidates(payload)]
         if not self._queued or (commands and len(self._queued) < _QUEUED_ENTRIES_MAX):
             self._queued.append(self._worker.submit(partial(self._prefetch, index, commands)))
 
@@ -61,7 +58,7 @@ class Prefetcher:
         with self._view_lock:
             self._queued.clear()
 
-    def _prefetch(self, index: int, commands: list[bytes]) -> None:
+    def _prefetch(self, index: int, commands: Sequence[Command]) -> None:
         for command in commands:
             self._read(partial(_read_rows, command=command, index=index), until_index=index)
         self._read(self._read_released_parts)
@@ -113,11 +110,11 @@ class _CancellableTransaction:
         return self._get(row_key)
 
 
-def _read_rows(view: View, command: bytes, index: int) -> None:
+def _read_rows(view: View, command: Command, index: int) -> None:
     """Read what the command's rule reads, and the table rows and parts that it would change."""
     position = Position(index=index, ordinal=0, epoch=view.member_list().epoch)
     parts_left = PARTS_RELEASED_MAX
-    for write in decide(view, decode_command(command), position).writes:
+    for write in decide(view, command, position).writes:
         if isinstance(write, PutRow | DeleteRow):
             view.read_value(write.table.row_key(write.key))
         elif isinstance(write, ReleaseParts):

@@ -12,6 +12,7 @@ from sos.catalog.integrity.scan import scan_running
 from sos.catalog.schema.keys import describe
 from sos.cluster.reporting.metrics import CoreMetrics
 from sos.link import protocol as m
+from sos.link.key_filter import FILTER_BYTES
 from sos.link.protocol import Answer
 from sos.link.server import GatewayConnection
 from sos.node.core.state import CoreState
@@ -84,27 +85,39 @@ class CoreLinkHandler:
             connection.answer(row[0], Answer.NO_LEADER)
 
     def _on_barrier(self, connection: GatewayConnection, sent: m.BarrierRequest) -> None:
-        replica = self._state.replica
-        if replica is None:
-            connection.send(m.BarrierFailed(sent.round_number))
-            return
-        member = replica.member
+        member = self._state.member
 
         def done(index: int | None) -> None:
-            if index is None:
-                connection.send(m.BarrierFailed(sent.round_number))
+            if member is None or index is None:
+                connection.send(m.BarrierFailed(sent.round_number, sent.is_for_keys))
+            elif sent.is_for_keys:
+                keys = member.consensus.barriers.unapplied.through(index).to_bytes(FILTER_BYTES)
+                catalog = (member.store.generation, member.raft.applied_index)
+                connection.send(m.KeyBarrierPassed(sent.round_number, *catalog, index, keys))
             else:
                 connection.send(m.BarrierPassed(sent.round_number, member.store.generation, index))
 
-        member.consensus.barriers.request(done)
+        if member is None:
+            done(None)
+        elif sent.is_for_keys:
+            member.consensus.barriers.request_for_keys(done)
+        else:
+            member.consensus.barriers.request(done)
 
     def _on_catch_up(self, connection: GatewayConnection, sent: m.CatchUp) -> None:
-        if (member := self._state.member) is None:
+        replica = self._state.replica
+
+        def done(_: int | None) -> None:
+            if replica is not None:
+                replica.position.publish()
             connection.send(m.CatchUpEnded())
+
+        if replica is None:
+            done(None)
+        elif sent.is_for_keys:
+            replica.member.consensus.barriers.catch_up_for_keys(sent.term, sent.index, done)
         else:
-            member.consensus.barriers.catch_up(
-                sent.term, sent.index, lambda _: connection.send(m.CatchUpEnded())
-            )
+            replica.member.consensus.barriers.catch_up(sent.term, sent.index, done)
 
     def _on_watch(self, connection: GatewayConnection, sent: m.WatchFeed) -> None:
         # The gateway repeats its watches when it learns that the node belongs to a cluster.

@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from sos.base.timing.clock import Clock
 from sos.cluster.local_member import LocalMember
+from sos.cluster.requests.unapplied_keys import UnappliedKeys
 from sos.link.position import Page, Position, members_digest, write_position
 from sos.raft.node import SettledState
 
@@ -32,6 +33,7 @@ class _Inputs(Struct, frozen=True):
     state: SettledState
     generation: int
     expires_s: float
+    has_filter: bool  # The term and the indexes in ``state`` determine the filter's entries.
 
 
 class PositionPublisher:
@@ -41,6 +43,7 @@ class PositionPublisher:
         self, member: LocalMember, page: Page, *, clock: Clock, is_fenced: Callable[[], bool]
     ) -> None:
         self._member = member
+        self._keys = member.consensus.barriers.unapplied
         self._page = page
         self._clock = clock
         self._is_fenced = is_fenced
@@ -55,7 +58,7 @@ class PositionPublisher:
         inputs = self._read_inputs()
         if inputs != self._inputs:
             self._inputs = inputs
-            write_position(self._page, None if inputs is None else _position(inputs))
+            write_position(self._page, None if inputs is None else _position(inputs, self._keys))
 
     def catch_up(self) -> None:
         """Request the read barrier that must pass once before a position is published.
@@ -81,11 +84,12 @@ class PositionPublisher:
         expires_s = self._clock.monotonic() + _VALID_S
         if expires_s - self._expires_s >= _RENEW_S:
             self._expires_s = expires_s
-        return _Inputs(state, consensus.store.generation, self._expires_s)
+        has_filter = state.last_index <= self._keys.published_until_index
+        return _Inputs(state, consensus.store.generation, self._expires_s, has_filter)
 
 
-def _position(inputs: _Inputs) -> Position:
-    """Derive the position. It sees only ``inputs``, so equal inputs need no new position."""
+def _position(inputs: _Inputs, keys: UnappliedKeys) -> Position:
+    """Derive the position. It depends only on ``inputs``, so equal inputs need no new position."""
     state = inputs.state
     return Position(
         state.members.epoch,
@@ -97,4 +101,5 @@ def _position(inputs: _Inputs) -> Position:
         state.applied_index,
         inputs.generation,
         inputs.expires_s,
+        keys.through(state.last_index) if inputs.has_filter else None,
     )

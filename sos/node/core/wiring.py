@@ -14,8 +14,8 @@ from sos.base.limits import MIB
 from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.slowdown import Slowdown
-from sos.catalog.schema.bulk_commands import is_bulk_entry
-from sos.catalog.schema.codec import decode_formation, encode_command, has_long_report
+from sos.catalog.schema.codec import decode_formation, encode_command
+from sos.catalog.schema.decoded_entry import DecodedEntry, decode_ahead
 from sos.catalog.schema.fields import ID_BYTES
 from sos.catalog.schema.model import NodeId
 from sos.catalog.store.catalog_store import CatalogStore
@@ -62,6 +62,7 @@ from sos.cluster.requests.prefetch import Prefetcher
 from sos.cluster.requests.proposer import CoreProposals, Proposer, Row
 from sos.cluster.requests.read_barrier import Barriers
 from sos.cluster.requests.trace_relay import TraceRelay
+from sos.cluster.requests.unapplied_keys import UnappliedKeys
 from sos.cluster.root_key_sync import RootKeySync
 from sos.cluster.schedulers.balance import BalanceScheduler
 from sos.cluster.schedulers.checkpoints import UPDATE_S, CheckpointScheduler
@@ -98,7 +99,7 @@ from sos.node.core.provisioner import Provisioner
 from sos.node.core.replica import Replica
 from sos.node.core.usage_wiring import build_usage_recorder, build_usage_records
 from sos.node.gateway_wiring.s3_settings import s3_settings
-from sos.raft.api import RaftListener, RaftSettings
+from sos.raft.api import DecodedPayload, RaftListener, RaftSettings
 from sos.raft.log.journal import FileJournal
 from sos.raft.member_list import MemberList
 from sos.raft.messages import decode_members
@@ -306,7 +307,7 @@ def _build_consensus(
         digests=DigestMonitor(node, peers),
         cluster_clock=cluster_clock,
         trusted_clock=trusted_clock,
-        barriers=Barriers(raft),
+        barriers=Barriers(raft, UnappliedKeys(raft, feature_gate.applied_level)),
         feeds=FeedNotifier(
             raft,
             take_changed=store.take_changed_feeds,
@@ -682,15 +683,12 @@ class _Events(RaftListener):
     def has_apply_space(self) -> bool:
         return self._member().storage.disk_admission.can_apply()
 
-    def is_bulk(self, payload: bytes) -> bool:
-        return is_bulk_entry(payload)
+    def decode(self, payload: bytes) -> DecodedEntry | None:
+        return decode_ahead(payload)
 
-    def prefetch(self, index: int, payload: bytes) -> None:
-        if self._prefetcher is not None:
-            self._prefetcher.add(index, payload)
-
-    def is_slow_to_apply(self, payload: bytes) -> bool:
-        return has_long_report(payload)
+    def prefetch(self, index: int, decoded: DecodedPayload | None) -> None:
+        if self._prefetcher is not None and isinstance(decoded, DecodedEntry):
+            self._prefetcher.add(index, decoded.many_rows_commands)
 
 
 def _last_report_sequence(store: CatalogStore, node: NodeId) -> int:

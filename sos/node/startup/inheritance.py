@@ -41,7 +41,7 @@ _ROUTINE_DRIVE_EVENTS: Final = (
     *("formation.waiting", "formation.prepared", "formation.formed"),
     *("transport.disconnected", "node_tls.required"),
 )
-SHARED_BYTES: Final = 256  # The position is at the start, and the disk waits are at the end.
+SHARED_BYTES: Final = 1024  # The position is at the start, and the disk waits are at the end.
 
 assert PAGE_BYTES + WAITS_BYTES <= SHARED_BYTES
 

@@ -343,6 +343,10 @@ class FileJournal:
         stop = min(first + count_max, self._stop)
         return self._read(first, self._stop_within(first, stop, bytes_max))
 
+    def cached_entries(self, first: int, count_max: int, bytes_max: int) -> list[Entry]:
+        """Like ``read_entries``, but return no entries instead of reading from the disk."""
+        return self.read_entries(first, count_max, bytes_max) if first >= self._recent_from else []
+
     def is_at_hand(self, index: int) -> bool:
         """Whether the entry can be read without waiting for a slow disk.
 

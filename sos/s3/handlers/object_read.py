@@ -77,7 +77,7 @@ class ObjectReadHandlers:
         """GetObject (S3 API). Every byte is verified before it is sent."""
         lost_index = -1
         for _ in range(READ_ATTEMPTS_MAX):
-            found = await self._find(exchange, operation, with_body=True)
+            found = await self._find(exchange, operation, with_body=True, is_retry=lost_index >= 0)
             plan = self._plan(exchange, operation, found)
             if plan.status == 304 or found.data is not None:
                 data = found.data or b""
@@ -119,7 +119,12 @@ class ObjectReadHandlers:
         return plan
 
     async def _find(
-        self, exchange: Exchange, operation: ReadOperation, *, with_body: bool
+        self,
+        exchange: Exchange,
+        operation: ReadOperation,
+        *,
+        with_body: bool,
+        is_retry: bool = False,
     ) -> FoundObject:
         if operation.expected_owner is not None:
             await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
@@ -135,6 +140,7 @@ class ObjectReadHandlers:
             target,
             with_body=with_body,
             part_number=operation.conditions.part_number,
+            skips_other_keys=not is_retry,  # A retry needs the newest replica locations.
         )
         if isinstance(found, Rejection):
             raise rejected(found, exchange, operation.bucket, operation.key, operation.version_id)

@@ -18,6 +18,7 @@ from sos.base.failpoints import hit
 from sos.base.limits import READ_BARRIER_S_MAX
 from sos.base.timing.clock import Clock
 from sos.catalog.integrity.row_repair import inline_body_error
+from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema.commands import Command
 from sos.catalog.schema.model import BlobId
 from sos.catalog.schema.results import Result
@@ -26,6 +27,7 @@ from sos.catalog.store.reader import ViewBehind, ViewSource
 from sos.catalog.store.reading.views import View
 from sos.link import Barrier, NodeState
 from sos.link.client import CoreLink
+from sos.link.key_filter import BucketAndKey
 from sos.link.protocol import Watch
 from sos.service.catalog_access.dating_clock import DatingClock
 from sos.service.catalog_access.lookups import Lookups
@@ -87,7 +89,7 @@ class CatalogClient:
         link: CoreLink,
         reader: ViewSource,
         *,
-        barrier: Callable[[], Awaitable[Barrier]] | None = None,
+        barrier: Callable[[BucketAndKey | None], Awaitable[Barrier]] | None = None,
         find_original: Callable[[CorruptRow], Awaitable[bytes]] | None = None,
         on_fatal: Callable[[FatalStop], None] | None = None,
     ) -> None:
@@ -98,7 +100,7 @@ class CatalogClient:
         success although the data is lost.
         """
         self.link = link
-        self._barrier = barrier or (lambda: self.link.barrier())
+        self._barrier = barrier or (lambda key: self.link.barrier(key))
         self.lookups = Lookups()
         self.feeds = FeedWatcher(link)
         self._find_original = find_original
@@ -119,15 +121,31 @@ class CatalogClient:
         hit("ack.before_send")
         return result
 
-    async def read[T](self, query: Callable[[View], T]) -> T:
+    async def read[T](
+        self,
+        query: Callable[[View], T],
+        key: BucketAndKey | None = None,
+        on_skipped: Callable[[int], None] = lambda _: None,
+    ) -> T:
         """Run ``query`` in a view that shows every write acknowledged before this call.
+
+        A ``key`` promises that ``query`` reads only what a GET of that key does (``footprints``).
+        The view may then lack writes to other keys. If it does, ``on_skipped`` receives the later
+        index at which the answer is the same.
 
         A corrupt inline body is repaired first. Any other corruption is reported to the core, which
         stops the node as it does after an I/O error.
 
         Raises: Unavailable if the barrier fails or the local catalog is corrupt.
         """
-        barrier = await self._barrier()
+        barrier = await self._barrier(key)
+        if barrier.read_index:
+            assert key is not None, "a read without a key has skipped entries"
+            may_skip = partial(self._may_skip_entries, key[0])
+            if await self._retry(partial(self._query_after, barrier, may_skip)):
+                on_skipped(barrier.read_index)
+            else:
+                barrier = await self._barrier(None)
         return await self._retry(partial(self._query_after, barrier, query))
 
     async def read_in_slices[T](self, query: Callable[[View], Iterator[T | None]]) -> T:
@@ -314,6 +332,14 @@ class CatalogClient:
         self.link.restore_row(bad.row_key, original)
         await self.link.barrier()
         return bad.row_key
+
+    def _may_skip_entries(self, bucket: str, view: View) -> bool:
+        """Whether the footprints of commands hold for reads of ``bucket``.
+
+        A snapshot's alias shows the keys of another bucket, and a lock depends on the trusted time.
+        """
+        record = self.lookups.bucket(view, bucket)
+        return record is not None and record.switch is None and not has_lock(record)
 
     def _query_after[T](self, barrier: Barrier, query: Callable[[View], T]) -> T:
         with self._view_after(barrier) as view:

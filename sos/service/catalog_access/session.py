@@ -41,6 +41,7 @@ from sos.catalog.schema.model import BucketRecord, ObjectRecord, Stored
 from sos.catalog.schema.results import Rejection, Result, Transacted
 from sos.catalog.schema.transaction import Transact
 from sos.catalog.store.reading.views import View
+from sos.link.key_filter import BucketAndKey
 from sos.service.catalog_access import retention_times
 from sos.service.catalog_access.unless_etag import CONDITION_REJECTIONS, UnlessETag
 
@@ -155,6 +156,7 @@ class CatalogSession:
         "_authorization",
         "_catalog",
         "_factory",
+        "_skipped_to_index",
         "lookups",
         "served_index",
     )
@@ -165,18 +167,21 @@ class CatalogSession:
         self._authorization = authorization
         self.lookups = factory.catalog.lookups
         self.served_index = 0
+        self._skipped_to_index = 0  # The read index of the last read that skipped entries.
 
     @property
     def slowdown(self) -> Slowdown:
         return self._catalog.link.slowdown
 
     # --- reads ----------------------------------------------------------------------------------
-    def read[T](self, query: Callable[[View], T]) -> Awaitable[T]:
+    def read[T](self, query: Callable[[View], T], key: BucketAndKey | None = None) -> Awaitable[T]:
         """Pass a read barrier, then authorize the request and run ``query`` in the same view.
 
-        Raises: Unavailable, NotAllowed.
+        With a ``key``, the read does not wait for writes to other keys, so neither ``query`` nor
+        the authorization may look at them. Raises: Unavailable, NotAllowed.
         """
-        return self._catalog.read(self._authorized(self._authorization, query))
+        authorized_query = self._authorized(self._authorization, query)
+        return self._catalog.read(authorized_query, key, self._note_skipped)
 
     def read_in_slices[T](self, query: Callable[[View], Iterator[T | None]]) -> Awaitable[T]:
         """Like ``read``, for a long query. See ``CatalogClient.read_in_slices``."""
@@ -221,11 +226,14 @@ class CatalogSession:
         """Like ``peek``, but handle corruption as ``read`` does."""
         return self._catalog.peek_or_repair(query)
 
+    def _note_skipped(self, read_index: int) -> None:
+        self._skipped_to_index = read_index
+
     def _authorized[T](
         self, authorization: Authorization | None, query: Callable[[View], T]
     ) -> Callable[[View], T]:
         def authorized_query(view: View) -> T:
-            self.served_index = view.applied_index
+            self.served_index = max(view.applied_index, self._skipped_to_index)
             if authorization is not None:
                 authorization.authorize(view, self.lookups)
             return query(view)

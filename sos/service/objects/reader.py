@@ -78,10 +78,12 @@ class ObjectReader:
         *,
         with_body: bool,
         part_number: int | None = None,
+        skips_other_keys: bool = False,
     ) -> Awaitable[FoundObject | Rejection]:
         """Return the target's version from a linearizable read.
 
-        With ``part_number``, the result includes the byte range of that part.
+        With ``part_number``, the result includes the byte range of that part. A request that reads
+        no other object may set ``skips_other_keys``, and then waits for no write to another key.
         """
         lookups = session.lookups
 
@@ -109,7 +111,7 @@ class ObjectReader:
                 return found
             return replace(found, span=find_span(view, record.manifest, part_number))
 
-        return session.read(query)
+        return session.read(query, (target.bucket, target.key) if skips_other_keys else None)
 
     def locate(self, view: View, record: ObjectRecord) -> FoundObject:
         if record.manifest is not None:

@@ -5,6 +5,9 @@ before it acknowledges an entry. While a majority publishes the leader's term, t
 therefore covers every acknowledged write. If the local catalog is behind that index, the round
 waits for the local core to apply it. A round that fails leaves its reads to the core's read index.
 
+A read of one key also passes if the local log reaches the leader's index, and no unapplied entry
+can change the key. ``sos.cluster.requests.unapplied_keys`` states the invariants.
+
 A leader that has committed nothing in its term replies with its last index. A catalog at that index
 is current too, but the index is never given to a core.
 """
@@ -19,7 +22,9 @@ from sos.base.reporting.metrics import Metrics
 from sos.base.timing.clock import Clock
 from sos.blob.rpc.client import PeerClient
 from sos.link import Barrier, CoreLink, NodeState
+from sos.link.key_filter import BucketAndKey, may_contain
 from sos.link.position import Page, Position, PositionReader, members_digest
+from sos.link.protocol import CatchUp
 from sos.service.quorum_read.connections import OpenStreams, PositionPeer, Reply, Standing
 from sos.service.replicas.peers import MemberAddresses
 
@@ -30,6 +35,9 @@ _SKIP_S: Final = 1.0  # How long a peer is left out after a late or unusable rep
 _WRITES_PAUSE_S: Final = 0.01
 # One round in this many asks every peer, so that the other rounds can ask the fastest.
 _ASK_ALL_ROUNDS: Final = 64
+
+# The result of a waiting read, and its key. A read without a key depends on every write.
+type _Read = tuple[asyncio.Future[Barrier | None], BucketAndKey | None]
 
 
 class Fallback(Enum):
@@ -64,6 +72,16 @@ def replies_needed(voters: Set[str], own: str) -> int:
 def agrees(own: Position, reply: Reply) -> bool:
     """Whether both nodes are in the same epoch and term, and have the same voters."""
     return reply.term == own.term and reply.members == own.members and reply.epoch == own.epoch
+
+
+def _skippable_keys(own: Position, leader: Reply) -> int | None:
+    """Return a filter that covers the unapplied entries up to the leader's index, if one is known.
+
+    The local log ends in the leader's term, so it is a prefix of the leader's log.
+    """
+    assert own.term == leader.term, "the local log may hold other entries than the leader's"
+    is_committed = leader.standing == Standing.COMMITTING_LEADER
+    return own.unapplied_keys if is_committed and own.last_index >= leader.log_index else None
 
 
 class QuorumReads:
@@ -103,8 +121,8 @@ class QuorumReads:
         self._leader: PositionPeer | None = None  # None if this node leads, or no member does.
         self._replies_needed = 0
         self._is_voter = False
-        self._next: list[asyncio.Future[Barrier | None]] = []
-        self._in_flight: list[asyncio.Future[Barrier | None]] = []
+        self._next: list[_Read] = []
+        self._in_flight: list[_Read] = []
         self._round_number = 0
         self._began_at: Position | None = None  # This node's answer to the round in flight.
         self._replies: list[Reply] = []
@@ -113,19 +131,19 @@ class QuorumReads:
         self._paused_until_s = 0.0
         self._is_closed = False
 
-    async def barrier(self) -> Barrier:
+    async def barrier(self, key: BucketAndKey | None = None) -> Barrier:
         """Return a catalog position that covers all writes acknowledged so far.
 
-        Raises: Unavailable.
+        With a ``key``, it may lack writes to other keys. Raises: Unavailable.
         """
         if not self._next and not self._in_flight:
             if (reason := self._obstacle(self.position(), self._loop.time())) is not None:
                 self._fallbacks.add(1, reason.value)
-                return await self._link.barrier()
+                return await self._link.barrier(key)
             self._loop.call_soon(self._begin)  # The reads of this loop iteration share the round.
         result: asyncio.Future[Barrier | None] = self._loop.create_future()
-        self._next.append(result)
-        return await result or await self._link.barrier()
+        self._next.append((result, key))
+        return await result or await self._link.barrier(key)
 
     def position(self) -> Position | None:
         """Return the position of the local core, unless the core is gone or stalled."""
@@ -244,8 +262,38 @@ class QuorumReads:
         elif own.applied_index >= leader.log_index:
             self._link.note_applied(own.applied_index)
             self._finish(Barrier(generation=own.generation, index=own.applied_index))
-        elif self._may_catch_up(leader) and self._link.catch_up(
-            leader.term, leader.log_index, partial(self._reach, leader, round_number)
+        elif (keys := _skippable_keys(own, leader)) is None:
+            self._catch_up(leader, is_for_keys=all(key for _, key in self._in_flight))
+        else:
+            self._link.note_applied(own.applied_index)
+            barrier = Barrier(
+                generation=own.generation,
+                index=own.applied_index,
+                read_index=leader.log_index,
+                skipped_keys=keys,
+            )
+            self._pass_other_keys(barrier)
+            if self._in_flight:
+                self._catch_up(leader, is_for_keys=False)
+            else:
+                self._finish(barrier)
+
+    def _pass_other_keys(self, barrier: Barrier) -> None:
+        """Pass the reads that the skipped entries cannot change, and leave the others in flight."""
+        remaining: list[_Read] = []
+        for waiter, key in self._in_flight:
+            if key is None or may_contain(barrier.skipped_keys, key):
+                remaining.append((waiter, key))
+            elif not waiter.done():
+                waiter.set_result(barrier)
+        self._served.add(len(self._in_flight) - len(remaining))
+        self._in_flight = remaining
+
+    def _catch_up(self, leader: Reply, *, is_for_keys: bool) -> None:
+        """Wait for the local core, or else leave the round's reads to the read index."""
+        if self._may_catch_up(leader) and self._link.catch_up(
+            CatchUp(leader.term, leader.log_index, is_for_keys),
+            partial(self._reach, leader, self._round_number),
         ):
             self._is_catching_up = True
             self._catch_ups.add(1)
@@ -255,7 +303,7 @@ class QuorumReads:
             self._finish(Fallback.WRITES)
 
     def _may_catch_up(self, leader: Reply) -> bool:
-        """Return whether the round may wait for the local core to apply the leader's index.
+        """Return whether the round may wait for the local core to reach the leader's index.
 
         The index must be committed, and a round waits only once. A storage node never waits,
         because only a read index makes the leader send it the entries.
@@ -289,7 +337,7 @@ class QuorumReads:
         else:
             barrier = outcome
             self._served.add(len(waiters))
-        for waiter in waiters:
+        for waiter, _ in waiters:
             if not waiter.done():
                 waiter.set_result(barrier)
         if self._next:

@@ -401,7 +401,7 @@ def test_concurrent_reads_of_a_bucket_and_its_alias_stay_apart(past, ids, endpoi
         reads.append(("GET /ALIAS/in/gone", ids.user(EVERYTHING), owner))
     barrier, rounds = endpoint.link.barrier, []
 
-    async def shared_barrier():
+    async def shared_barrier(key=None):
         if not rounds or rounds[-1].done():
             rounds.append(asyncio.create_task(asyncio.sleep(0.02, await barrier())))
         return await rounds[-1]

@@ -48,7 +48,7 @@ class ScriptedLink:
             raise answer
         return answer
 
-    async def barrier(self) -> Barrier:
+    async def barrier(self, key: object = None) -> Barrier:
         raise AssertionError("no write needs a barrier")
 
     def report_damage(self, text: str) -> None:

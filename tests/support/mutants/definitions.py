@@ -189,8 +189,8 @@ MUTANTS: Final = (
         edits=[
             Edit(
                 "CatalogClient.read",
-                "barrier = await self._barrier()",
-                'barrier = __import__("types").SimpleNamespace(generation=0, index=0)',
+                "barrier = await self._barrier(key)",
+                "barrier = Barrier(generation=0, index=0)",
             )
         ],
         tests={

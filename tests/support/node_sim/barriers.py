@@ -47,10 +47,10 @@ def checking_barriers(cluster: Cluster) -> Iterator[None]:
     new_counter = Metrics.counter
     barrier, watch = QuorumReads.barrier, cluster.watch
 
-    async def checked(self: QuorumReads) -> Barrier:
+    async def checked(self: QuorumReads, key: tuple[str, str] | None = None) -> Barrier:
         needed = watch.changed_index
-        passed = await barrier(self)
-        if passed.index < needed:
+        passed = await barrier(self, key)
+        if max(passed.index, passed.read_index) < needed:
             watch.fail("P8", f"a barrier passed at {passed.index}, after {needed} was committed")
         return passed
 

@@ -154,7 +154,7 @@ class DirectLink:
         assert isinstance(results, list)
         return decode_result(results[0])
 
-    async def barrier(self) -> Barrier:
+    async def barrier(self, key: object = None) -> Barrier:
         self.barrier_count += 1
         if self.fail_barriers:
             raise Unavailable("no majority")

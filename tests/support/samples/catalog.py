@@ -751,6 +751,7 @@ class Entry:
     index: int
     term: int
     payload: bytes
+    decoded: None = None
 
 
 @dataclass(slots=True)

@@ -22,7 +22,6 @@ from sos.catalog.schema.codec import (
     encode_formation,
     encode_members,
     encode_result,
-    has_long_report,
 )
 from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import (
@@ -31,6 +30,7 @@ from sos.catalog.schema.commands import (
     Operation,
     ReportHolders,
 )
+from sos.catalog.schema.decoded_entry import decode_ahead, decode_operations
 from sos.catalog.schema.model import Member, NodeId, RequestId
 from sos.catalog.schema.results import Rejection
 from tests.support.samples import encryption
@@ -209,14 +209,15 @@ def test_hostile_entries_are_refused_with_the_declared_error(data: bytes) -> Non
         decode_entry(data)
     with pytest.raises(PackingError):
         decode_members(data)
-    assert not has_long_report(data)
+    assert not data or decode_ahead(data) is None
 
 
 def test_only_resync_reports_count_as_long() -> None:
     """A resync report gets its own commit, while client writes must share one."""
 
-    def entry(*commands: Command) -> bytes:
-        return encode_entry([replace(OPERATION, command=encode_command(c)) for c in commands])
+    def is_slow(*commands: Command) -> bool:
+        entry = encode_entry([replace(OPERATION, command=encode_command(c)) for c in commands])
+        return decode_operations(entry).is_slow_to_apply
 
     def report(count: int) -> ReportHolders:
         return ReportHolders(
@@ -225,9 +226,9 @@ def test_only_resync_reports_count_as_long() -> None:
 
     write = put("k" * 1000, inline_body(1))
 
-    assert has_long_report(entry(write, report(RESYNC_BUNDLE_BLOBS)))
-    assert not has_long_report(entry(write, report(8)))
-    assert not has_long_report(entry(*ALL_COMMANDS.values()))
+    assert is_slow(write, report(RESYNC_BUNDLE_BLOBS))
+    assert not is_slow(write, report(8))
+    assert not is_slow(*ALL_COMMANDS.values())
 
 
 def test_a_member_with_a_foreign_node_id_is_refused() -> None:

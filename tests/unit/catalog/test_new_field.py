@@ -19,7 +19,7 @@ CHECKS = f"""
 from copy import replace
 from pathlib import Path
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.bulk_commands import is_bulk_entry
+from sos.catalog.schema.decoded_entry import decode_operations
 from sos.catalog.schema.codec import *
 from sos.catalog.schema.commands import Idempotent, Operation, RaiseLevel, Transact
 from sos.catalog.schema.model import StoredHeaders
@@ -38,7 +38,8 @@ for command in (write, batch, retried, RaiseLevel(level={NEXT})):
     assert command_level(data) == {NEXT} and decode_command(data) == command
 data = encode_command(retried)
 assert command_weight(data) > 10 * len(data)
-assert is_bulk_entry(encode_entry([Operation(request_id=bytes(16), first_index=1, command=data)]))
+entry = encode_entry([Operation(request_id=bytes(16), first_index=1, command=data)])
+assert decode_operations(entry).is_bulk
 
 with open_catalog(Path("data")) as catalog:
     catalog.do(write)

@@ -9,7 +9,6 @@ import pytest
 
 from sos.base.limits import PART_BYTES_MIN
 from sos.catalog.schema import keys
-from sos.catalog.schema.bulk_commands import is_bulk_entry
 from sos.catalog.schema.commands import (
     FINGERPRINT_BYTES,
     DeleteEntry,
@@ -19,6 +18,7 @@ from sos.catalog.schema.commands import (
     Idempotent,
     RaiseGcWatermark,
 )
+from sos.catalog.schema.decoded_entry import decode_operations
 from sos.catalog.schema.transaction import DeleteKey, Transact
 from sos.catalog.store.reading.views import View
 from sos.cluster.requests.prefetch import Prefetcher
@@ -27,6 +27,10 @@ from tests.support.samples.catalog import ROOT, Log, blob_id, delete, put
 from tests.support.samples.uploads import open_catalog
 
 IN_BUCKET = {"access_key": ROOT, "bucket": "bucket", "modified_ms": 1}
+
+
+def many_rows(entry):
+    return decode_operations(entry.payload).many_rows_commands
 
 
 def transaction(names):
@@ -46,7 +50,7 @@ def test_bulk_commands_are_recognized_inside_their_wrappers(count, is_bulk):
         ),
         transaction(names),
     ):
-        assert is_bulk_entry(Log().entry(put("k"), command).payload) == is_bulk
+        assert decode_operations(Log().entry(put("k"), command).payload).is_bulk == is_bulk
 
 
 class ObservedStore:
@@ -77,7 +81,7 @@ def prefetched_rows(catalog, command, index):
     rows = set()
     with ThreadPoolExecutor(1) as worker:
         prefetcher = Prefetcher(ObservedStore(catalog.store, rows.add), worker)
-        prefetcher.add(index, Log().entry(command).payload)
+        prefetcher.add(index, many_rows(Log().entry(command)))
     return rows
 
 
@@ -93,7 +97,7 @@ def test_deletion_prefetches_the_blobs_of_the_parts(tmp_path, command):
     numbers = range(1, 21)
     with open_catalog(tmp_path) as catalog:
         store_parts(catalog, numbers)
-        assert is_bulk_entry(catalog.log.entries[-1].payload)
+        assert decode_operations(catalog.log.entries[-1].payload).is_bulk
 
         rows = prefetched_rows(catalog, command, catalog.log.index + 1)
         too_late = prefetched_rows(catalog, command, catalog.log.index)
@@ -117,7 +121,7 @@ def test_parts_are_prefetched_before_the_later_entries_that_release_them(tmp_pat
 
         while catalog.blobs():
             entry = catalog.log.entry(RaiseGcWatermark(watermark_index=0))
-            prefetcher.add(entry.index, entry.payload)
+            prefetcher.add(entry.index, many_rows(entry))
             worker.call.end()
             batches.append([number for number in numbers if keys.blob_key(blob_id(number)) in rows])
             rows.clear()
@@ -140,7 +144,7 @@ def test_close_waits_for_the_open_view_and_no_other_opens(tmp_path):
         store = ObservedStore(catalog.store, look_up_slowly)
         prefetcher = Prefetcher(store, worker)
         for _ in range(3):
-            prefetcher.add(catalog.log.index + 1, Log().entry(delete("k")).payload)
+            prefetcher.add(catalog.log.index + 1, many_rows(Log().entry(delete("k"))))
         assert is_reading.wait(60)
 
         prefetcher.close()

@@ -1,5 +1,6 @@
 """The page in which a core publishes its log position."""
 
+from sos.link.key_filter import ALL_KEYS, NO_KEYS
 from sos.link.position import (
     PAGE_BYTES,
     Position,
@@ -9,15 +10,16 @@ from sos.link.position import (
     write_position,
 )
 
+_KEYS = ALL_KEYS // 3
 _OLD = Position(0, 3, False, members_digest(["a", "b"]), 255, 0, 255, 1, 10.0)
-_NEW = Position(1, 4, True, members_digest(["a", "c"]), 256, 255, 254, 2, 11.0)
+_NEW = Position(1, 4, True, members_digest(["a", "c"]), 256, 255, 254, 2, 11.0, _KEYS)
 
 
 def test_reader_sees_each_position_and_its_withdrawal():
     page = new_page()
     reader = PositionReader(page)
     assert reader.read() is None
-    for position in (_OLD, _NEW, None, _OLD):
+    for position in (_OLD, _NEW, None, _OLD, _OLD._replace(unapplied_keys=NO_KEYS)):
         write_position(page, position)
         assert reader.read() == position
 

@@ -10,6 +10,7 @@ import pytest
 from sos.base.timing.clock import Clock
 from sos.raft.api import Entry, LogEntry, RaftSettings
 from sos.raft.apply import Applier
+from sos.raft.decoded import DecodedPayloads
 from sos.raft.engine import COMMAND, NO_OP
 from sos.raft.member_list import MemberList
 from tests.support.clock import ManualClock
@@ -97,8 +98,14 @@ def _applier(
     clock: Clock | None = None,
     is_joining: bool = False,
     entries_max: int = 10,
+    is_bulk: bool = False,
     **options: Any,
 ) -> Applier:
+    def decode(payload: bytes) -> Any:
+        return SimpleNamespace(
+            is_bulk=is_bulk and bool(payload), is_slow_to_apply=len(payload) > 500
+        )
+
     return Applier(
         engine=cast(Any, node),
         log=cast(Any, node),
@@ -110,7 +117,7 @@ def _applier(
         wake=lambda: None,
         flush_results=lambda: None,
         has_space=lambda: True,
-        is_slow_to_apply=lambda payload: len(payload) > 500,
+        payloads=DecodedPayloads(decode),
         **options,
     )
 
@@ -223,7 +230,7 @@ def test_bulk_entry_leaves_the_loop_on_a_fast_disk():
         run_here=lambda step: step(),
         submit=submit,
     )
-    applier = _applier(node, machine, worker=worker, is_bulk=bool)
+    applier = _applier(node, machine, worker=worker, is_bulk=True)
 
     applier.tick()
     assert 1 < node.applied == machine.index < 7, "the loop has ended its own transaction"

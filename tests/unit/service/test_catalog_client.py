@@ -88,7 +88,7 @@ class OneBarrierLink:
         self.reported = asyncio.Event()
         self.index = index
 
-    async def barrier(self) -> Barrier:
+    async def barrier(self, key: object = None) -> Barrier:
         return await asyncio.shield(self.answer)
 
     def release(self) -> None:
@@ -210,7 +210,7 @@ class LateLink(RestoringLink):
         self.refusals = refusals
         self.damage: list[str] = []
 
-    async def barrier(self) -> Barrier:
+    async def barrier(self, key: object = None) -> Barrier:
         if self.refusals:
             self.refusals -= 1
             raise Unavailable("no leader")
@@ -273,7 +273,7 @@ class BusyLink(DirectLink):
         self._store, self._log = store, Log()
         store.apply([self._log.entry(create_bucket())])
 
-    async def barrier(self) -> Barrier:
+    async def barrier(self, key: object = None) -> Barrier:
         md5 = self._log.index.to_bytes(16, "big")
         self._store.apply([self._log.entry(put("a", md5=md5), put("b", md5=md5))])
         return await super().barrier()

@@ -15,6 +15,7 @@ from sos.catalog.schema.commands import RaiseLevel, ReportHolders
 from sos.catalog.schema.replicas.erasure import SetErasure
 from sos.catalog.store.reader import StoreReader
 from sos.catalog.store.reading.views import View
+from sos.link import Barrier
 from sos.link.protocol import NodeState
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.objects.long_reads import LongReads
@@ -79,8 +80,8 @@ class Gateway:
         with catalog.store.view() as view:
             self.found = self.reader.locate(view, view.object(catalog.bucket().bucket_id, "k"))
 
-    async def barrier(self):
-        return SimpleNamespace(index=0, generation=0)
+    async def barrier(self, key=None):
+        return Barrier(index=0, generation=0)
 
     def open(self, start=0, unread=0):
         stop = self.found.record.size_bytes - unread
@@ -183,7 +184,7 @@ def test_delete_pins_the_files_to_which_a_part_has_moved(catalog):
 def test_lagging_catalog_pins_every_part(catalog, delay_s):
     gateway = Gateway(catalog)
 
-    async def fail():
+    async def fail(key=None):
         await asyncio.sleep(delay_s)
         raise Unavailable("no leader")
 

@@ -21,7 +21,6 @@ from sos.base.features import (
     check_level,
 )
 from sos.base.names.roles import Role
-from sos.base.packing import PackingError
 from sos.catalog.rules import decide
 from sos.catalog.rules.numbering import numbering_of
 from sos.catalog.rules.view import PutAccessKey, ReplaceBlob, SetMasterKeys
@@ -29,15 +28,13 @@ from sos.catalog.schema import keys, records
 from sos.catalog.schema.codec import (
     MEMBERS,
     OPERATIONS,
-    command_level,
-    decode_command,
-    decode_entry_rows,
     decode_member_list,
     encode_formation,
     encode_members,
     encode_result,
 )
 from sos.catalog.schema.commands import Position, ReportHolders
+from sos.catalog.schema.decoded_entry import DecodedEntry, DecodedOperation, decode_operations
 from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
 from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.records import CatalogState
@@ -73,6 +70,10 @@ class Entry(Protocol):
 
     @property
     def payload(self) -> bytes: ...
+
+    @property
+    def decoded(self) -> object:
+        """The payload's ``DecodedEntry``, if the caller already has it."""
 
 
 class Batch:
@@ -135,7 +136,10 @@ class Batch:
         results: list[bytes] | None = None
         if payload:
             if payload[0] == OPERATIONS:
-                results = self._apply_operations(index, decode_entry_rows(payload))
+                decoded = entry.decoded
+                if type(decoded) is not DecodedEntry:
+                    decoded = decode_operations(payload)
+                results = self._apply_operations(index, decoded.operations)
             else:
                 if payload[0] != MEMBERS:
                     check_level(f"log entry {index}", LEVEL_UNKNOWN)
@@ -156,9 +160,7 @@ class Batch:
             self._rows.take(row_key)
         self.state.index = index
 
-    def _apply_operations(
-        self, index: int, operations: Sequence[tuple[bytes, int, bytes]]
-    ) -> list[bytes]:
+    def _apply_operations(self, index: int, operations: Sequence[DecodedOperation]) -> list[bytes]:
         """Apply each operation at most once, and return the encoded results.
 
         A resent request gets its saved result. A request that is too old to have one is rejected.
@@ -166,17 +168,17 @@ class Batch:
         results: list[bytes] = []
         remembered: list[bytes] = []
         oldest = index - self._dedupe_entries
-        for ordinal, (id_bytes, first_index, command) in enumerate(operations):
-            request_id = RequestId(id_bytes)
+        for ordinal, operation in enumerate(operations):
+            request_id = RequestId(operation.request_id)
             encoded = self._rows.stored_result(request_id)
             if encoded is None:
-                if first_index < oldest:
+                if operation.first_index < oldest:
                     # The operation may have been applied and its result discarded. This rejection
                     # need not be stored, because every later resend is too old as well.
                     encoded = _TOO_OLD
                     self._rows.trail.append(encoded)
                 else:
-                    encoded = encode_result(self._apply_command(command, index, ordinal))
+                    encoded = encode_result(self._apply_command(operation, index, ordinal))
                     if self._rows.feature_level < LEVEL:
                         self._rows.assert_level(encoded)
                     row = records.encode_number_and_bytes(index, encoded)
@@ -187,14 +189,12 @@ class Batch:
             self._rows.add(keys.requests_of_key(index), b"".join(remembered))
         return results
 
-    def _apply_command(self, data: bytes, index: int, ordinal: int) -> Result:
+    def _apply_command(self, operation: DecodedOperation, index: int, ordinal: int) -> Result:
         """Raise the feature level to the command's, decide the command, and perform its writes."""
-        level = command_level(data)
-        if level > self._rows.feature_level:
-            self._raise_level(level, index)
-        try:
-            command = decode_command(data)
-        except PackingError:
+        if operation.level > self._rows.feature_level:
+            self._raise_level(operation.level, index)
+        command = operation.command
+        if command is None:
             return Rejection.UNKNOWN_COMMAND
         epoch = self._recovery_epoch() if self._rows.feature_level >= LEVEL_RECOVERY_EPOCH else 0
         position = Position(index=index, ordinal=ordinal, epoch=epoch, skipped=self._skipped)
