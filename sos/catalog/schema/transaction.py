@@ -20,6 +20,7 @@ from sos.catalog.schema.fields import (
     number,
     refuse,
 )
+from sos.catalog.schema.footprints import Footprint, footprint
 from sos.catalog.schema.layout import Layout
 from sos.catalog.schema.model import (
     SOURCE_ALWAYS,
@@ -141,6 +142,12 @@ def _operation_from(item: object) -> object:
 _Operation = Annotated[KeyOperation, Codec(_operation_from, lambda op: _ENCODERS[type(op)](op))]
 
 
+def _written_pairs(command: Transact) -> Footprint:
+    keys = (key for operation in command.operations for key in written_keys(operation))
+    return [(command.bucket, key) for key in keys]
+
+
+@footprint(_written_pairs)
 class Transact(Struct, frozen=True, kw_only=True):
     """Perform all ``operations`` at one log position if all ``conditions`` hold, or else none.
 

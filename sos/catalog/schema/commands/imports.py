@@ -18,6 +18,7 @@ from sos.catalog.schema.fields import (
     fixed_bytes,
     text,
 )
+from sos.catalog.schema.footprints import footprint, own_key
 from sos.catalog.schema.model import (
     AccountId,
     Body,
@@ -55,6 +56,7 @@ class PartsContent(Struct, frozen=True, kw_only=True):
     checksum: Checksum | None
 
 
+@footprint(own_key)
 class ImportVersion(Struct, frozen=True, kw_only=True):
     """Make a version current with the time and the ETag that it has at its source.
 
@@ -80,6 +82,7 @@ class ImportVersion(Struct, frozen=True, kw_only=True):
     encryption: _Encryption | None = None  # That of ``whole``. Parts have that of their upload.
 
 
+@footprint(own_key)
 class ReviseImported(Struct, frozen=True, kw_only=True):
     """Replace the tags or the lock of an imported version. None keeps the present value."""
 
@@ -92,6 +95,7 @@ class ReviseImported(Struct, frozen=True, kw_only=True):
     lock: ObjectLock | None = None
 
 
+@footprint(own_key)
 class DeleteImported(Struct, frozen=True, kw_only=True):
     """Permanently delete an imported version."""
 

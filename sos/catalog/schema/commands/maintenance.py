@@ -10,6 +10,7 @@ from msgspec import Struct
 from sos.catalog.schema.backups import CompletedBackup, HoldId, LifecyclePause, PauseReason
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
 from sos.catalog.schema.fields import BucketName, Codec, bucket_name
+from sos.catalog.schema.footprints import footprint, no_keys
 
 
 class BeginHold(Struct, frozen=True, kw_only=True):
@@ -19,6 +20,7 @@ class BeginHold(Struct, frozen=True, kw_only=True):
     lease_s: int
 
 
+@footprint(no_keys)
 class RenewHold(Struct, frozen=True, kw_only=True):
     """Start the lease of a hold again, and narrow the hold to the snapshot at this index."""
 
@@ -56,6 +58,7 @@ class ResumeLifecycle(Struct, frozen=True, kw_only=True):
     if_reason: PauseReason | None = None
 
 
+@footprint(no_keys)
 class SetLifecycleProgress(Struct, frozen=True, kw_only=True):
     """Store the position of a bucket's lifecycle scan, or with None discard it."""
 

@@ -152,6 +152,7 @@ class DeleteObjects(Struct, frozen=True, kw_only=True):
     if_deleted: bool = False  # An entry fails if its key has a current object.
 
 
+@footprint(own_key)
 class PutObjectTags(Struct, frozen=True, kw_only=True):
     """Replace the tags of a version without creating a new version."""
 
@@ -164,6 +165,7 @@ class PutObjectTags(Struct, frozen=True, kw_only=True):
     modified_ms: int = 0  # The time of the event, if the bucket records its changes.
 
 
+@footprint(own_key)
 class PutObjectAcl(Struct, frozen=True, kw_only=True):
     """Replace the canned ACL of a version. The ``seen_*`` values authorized the request."""
 
@@ -179,6 +181,7 @@ class PutObjectAcl(Struct, frozen=True, kw_only=True):
     is_correction: Annotated[bool, Since(LEVEL_SAFE_DEFAULTS)] = False
 
 
+@footprint(own_key)
 class PutObjectLock(Struct, frozen=True, kw_only=True):
     """Set the legal hold of a version or, if ``legal_hold`` is None, its retention."""
 
@@ -209,6 +212,7 @@ class DueUpload(NamedTuple):
     rule: int
 
 
+@footprint(lambda command: [(command.bucket, due.key) for due in command.versions])
 class Expire(Struct, frozen=True, kw_only=True):
     """The candidates that a lifecycle scan found due at ``now_ms``. Apply checks each one again."""
 

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from sos.base.packing import pack, unpack
 from sos.catalog.schema.fields import BucketName, Codec, number, refuse
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.catalog.schema.model import BucketRecord, BucketSetting, StoredHeaders, VersionNumber
 from sos.shared.events import KEEP_MAX_S
 
@@ -159,6 +160,7 @@ class SetFeed(Struct, frozen=True, kw_only=True):
     keep_s: Annotated[int, Codec(_keep_s)]
 
 
+@footprint(no_keys)
 class RenewFeedLease(Struct, frozen=True, kw_only=True):
     """Record the bucket's changes for ``LEASE_S`` from now on. All listeners share one lease."""
 
@@ -172,6 +174,7 @@ class EndFeedLease(Struct, frozen=True, kw_only=True):
     lease: int
 
 
+@footprint(no_keys)
 class TrimFeed(Struct, frozen=True, kw_only=True):
     """Expire the events up to ``through``, and delete up to ``TRIM_ROWS_MAX`` expired rows.
 

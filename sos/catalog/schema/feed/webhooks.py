@@ -11,6 +11,7 @@ from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.text.redaction import repr_without
 from sos.catalog.schema.feed.changes import EventPosition
 from sos.catalog.schema.fields import BucketName, Codec, refuse, text
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.shared.events import WEBHOOK_NAME
 from sos.shared.since import Since
 
@@ -167,6 +168,7 @@ class BucketDeliveries(Struct, frozen=True, kw_only=True):
         return next((delivery for delivery in self.deliveries if delivery.webhook == webhook), None)
 
 
+@footprint(no_keys)
 class RecordDelivery(Struct, frozen=True, kw_only=True):
     """The command that advances a ``Delivery``, and sets or clears its error."""
 

@@ -5,6 +5,7 @@ from typing import Final
 from msgspec import Struct
 
 from sos.catalog.schema.fields import BucketName
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.catalog.schema.model import AccessKeyId
 
 LEASES_MAX: Final = 16  # In one bucket.
@@ -50,6 +51,7 @@ class MirrorLeases(Struct, frozen=True):
         return not base or self.revoked < base <= max([self.forgotten, *taken])
 
 
+@footprint(no_keys)
 class SetMirrorLease(Struct, frozen=True, kw_only=True):
     """Renew a lease, and delete its snapshots before ``base``. A ``lease_s`` of 0 ends it."""
 

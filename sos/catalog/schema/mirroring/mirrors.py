@@ -10,6 +10,7 @@ from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.text.redaction import repr_without
 from sos.catalog.schema.buckets.bucket_aspects import documents_level
 from sos.catalog.schema.fields import BucketName, ObjectKey, Tags, fixed_bytes
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.catalog.schema.model import (
     BucketSetting,
     Checksum,
@@ -238,6 +239,7 @@ class ReportMirror(Struct, frozen=True, kw_only=True):
 
 
 @Since(LEVEL_TRUSTED_TIME)
+@footprint(no_keys)
 class RecordMirrorContact(Struct, frozen=True, kw_only=True):
     """Store ``MirrorRecord.contact_ms``."""
 

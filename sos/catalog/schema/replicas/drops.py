@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.catalog.schema.model import BlobId, NodeId
 
 DROPS_MAX: Final = 256  # For one command. Each blob blocks the apply loop of every member briefly.
@@ -26,6 +27,7 @@ class DropReplicas(Struct, frozen=True, kw_only=True):
     replicas: tuple[Surplus, ...]
 
 
+@footprint(no_keys)
 class ClearDropped(Struct, frozen=True, kw_only=True):
     """Delete dropped rows of ``node`` and end its ``round``, unless that round has ended."""
 

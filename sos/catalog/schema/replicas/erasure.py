@@ -8,6 +8,7 @@ from typing import Final
 from msgspec import Struct
 
 from sos.catalog.schema.fields import BucketName
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.catalog.schema.model import BlobId, Fragment, NodeId
 from sos.catalog.schema.replicas.placement import NodeCapacity
 from sos.shared.redundancy import Scheme
@@ -44,6 +45,7 @@ class AgeMarks(Struct, frozen=True, kw_only=True):
     marks: tuple[AgeMark, ...] = ()
 
 
+@footprint(no_keys)
 class RecordAgeMarks(Struct, frozen=True, kw_only=True):
     """Store the marks. Stale marks from a deposed leader can only delay the encoding."""
 
@@ -57,6 +59,7 @@ class SetBucketErasure(Struct, frozen=True, kw_only=True):
     is_exempt: bool
 
 
+@footprint(no_keys)
 class MarkExempt(Struct, frozen=True, kw_only=True):
     """Give existing blobs of a bucket the bucket's current exemption, or clear their mark."""
 
@@ -101,6 +104,7 @@ class DecodeBlob(Struct, frozen=True, kw_only=True):
     checked_index: int
 
 
+@footprint(no_keys)
 class AbandonFragments(Struct, frozen=True, kw_only=True):
     """Prevent any later command from listing these fragment ids.
 

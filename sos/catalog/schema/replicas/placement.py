@@ -9,6 +9,7 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from sos.catalog.schema.fields import Codec, number, refuse, text
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.catalog.schema.model import NodeId
 from sos.shared.redundancy import (
     AWAY_MAX_S,
@@ -164,6 +165,7 @@ class RebalancePass(Struct, frozen=True, kw_only=True):
         return self.revision >= other.revision and self.joined_index >= other.joined_index
 
 
+@footprint(no_keys)
 class RecordRebalance(Struct, frozen=True, kw_only=True):
     """Store the position of the pass, unless a pass for a newer placement has begun."""
 

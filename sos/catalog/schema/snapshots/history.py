@@ -11,6 +11,7 @@ from msgspec import Struct
 from sos.base.features import LEVEL_TRUSTED_TIME
 from sos.base.names.snapshot_names import alias_of, is_snapshot_name
 from sos.catalog.schema.fields import BucketName, Codec, Tags, refuse, text
+from sos.catalog.schema.footprints import footprint, no_keys
 from sos.catalog.schema.model import AccessKeyId
 from sos.shared.since import Since
 
@@ -126,6 +127,7 @@ class SetHistoryWindow(Struct, frozen=True, kw_only=True):
     access_epoch: int = 0
 
 
+@footprint(no_keys)
 class TrimHistory(Struct, frozen=True, kw_only=True):
     """Take one bounded step in deleting the history that no snapshot or window needs."""
 

@@ -39,6 +39,7 @@ class FakeClient:
     scheme = "http"
     tls_version = ""
     owner_id = "0a" * 32
+    region = "us-east-1"
 
     def note_authenticated(self) -> None:
         pass
