@@ -49,8 +49,7 @@ and tests/sim/test_switches.py shows the fault.
 
 import hashlib
 import inspect
-import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Set
 from random import Random
 from typing import Final, Protocol
 
@@ -111,7 +110,6 @@ LIBRARY_FIELDS: Final = [
     "noopIDx",
     "otherNodes",
     "readonlyNodes",
-    "connectedNodes",
 ]
 
 
@@ -169,21 +167,29 @@ syncobj.createJournal = _given_journal  # SyncObj.__init__ calls this once, with
 
 
 class PeerNode(Node):  # type: ignore[misc]  # the library has no types
-    """A node whose hash is stable across runs, because the library iterates over sets of nodes."""
+    """The library's object for a node. An engine has one for each id, so identity is equality."""
+
+    __slots__ = ("id",)
+    __eq__ = object.__eq__
+    __ne__ = object.__ne__
+    __hash__ = object.__hash__
+
+    id: NodeId
 
     def __init__(self, node: NodeId) -> None:
-        super().__init__(node)
-        self._hash = zlib.crc32(node.encode())
+        object.__setattr__(self, "id", node)  # The library refuses the assignment.
 
-    def __hash__(self) -> int:
-        return self._hash
 
-    def __eq__(self, other: object) -> bool:
-        return self is other or (isinstance(other, PeerNode) and self._id == other._id)
+class _PeerNodes(dict[NodeId, PeerNode]):
+    def __missing__(self, node: NodeId) -> PeerNode:
+        created = self[node] = PeerNode(node)
+        return created
 
 
 class _EngineTransport(Transport):  # type: ignore[misc]
     """Passes the library's messages to the hooks. Its utility callbacks are never called."""
+
+    ready = True
 
     def __init__(self, hooks: EngineHooks) -> None:
         super().__init__(None, None, [])
@@ -228,6 +234,8 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     """
 
     _SyncObj__raftLeader: PeerNode | None
+    _SyncObj__raftNextIndex: dict[PeerNode, int]
+    _SyncObj__raftMatchIndex: dict[PeerNode, int]
     _SyncObj__raftElectionDeadline: float
     _SyncObj__newAppendEntriesTime: float
 
@@ -248,14 +256,14 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         self._random = random
         self._settings = settings
         self._log = journal
-        self._nodes: dict[NodeId, PeerNode] = {}
+        self._nodes = _PeerNodes()
         self._may_vote_next = False
         self._commit_before_tick = 0
         # Until this time, the election that this node last voted in may still succeed.
         self._election_open_until_s = float("-inf")
         self.use_clock()
         super().__init__(
-            self.node(self_id),
+            self._nodes[self_id],
             [],
             _library_settings(journal, settings),
             transport=_EngineTransport(hooks),
@@ -269,13 +277,6 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     def use_clock(self) -> None:
         """Point the library's global clock at this node's. Call this before each library call."""
         syncobj.monotonicTime = self._clock.monotonic
-
-    def node(self, node: NodeId) -> PeerNode:
-        """Return the interned object for a node id, so that set lookups succeed by identity."""
-        known = self._nodes.get(node)
-        if known is None:
-            known = self._nodes[node] = PeerNode(node)
-        return known
 
     # --- state ------------------------------------------------------------------------------------
     def is_leader(self) -> bool:
@@ -291,7 +292,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     def leader(self) -> NodeId | None:
         """The leader as far as this node knows. It is only a routing hint."""
         leader = self._SyncObj__raftLeader
-        return None if leader is None else str(leader.id)
+        return None if leader is None else leader.id
 
     def term(self) -> int:
         return int(self._SyncObj__raftCurrentTerm)
@@ -327,16 +328,13 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
             self._SyncObj__raftLog.setRaftCommitIndex(index)
 
     # --- peers ------------------------------------------------------------------------------------
-    def set_peers(self, voters: Iterable[NodeId], non_voters: Iterable[NodeId]) -> None:
+    def set_peers(self, voters: Set[NodeId], non_voters: Set[NodeId]) -> None:
         """Count ``voters`` toward quorums, and track ``non_voters`` for replication only.
 
         The local node is removed from both sets, because the library always counts itself.
         """
-        # Sorting keeps runs deterministic: insertion order affects a set's iteration order.
-        others = {self.node(node) for node in sorted(voters)} - {self._SyncObj__selfNode}
-        learners = (
-            {self.node(node) for node in sorted(non_voters)} - others - {self._SyncObj__selfNode}
-        )
+        others = self._in_order(voters)
+        learners = self._in_order(non_voters - voters)
         self._SyncObj__otherNodes = others
         self._SyncObj__readonlyNodes = learners
         now = self._clock.monotonic()
@@ -352,36 +350,30 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
             for node in [node for node in table if node not in others and node not in learners]:
                 del table[node]
 
-    def set_connected(self, node: NodeId, connected: bool) -> None:
-        """Record whether ``node`` is connected. It need not be a member."""
-        if connected:
-            self._SyncObj__connectedNodes.add(self.node(node))
-        else:
-            self._SyncObj__connectedNodes.discard(self.node(node))
-
-    def is_connected(self, node: NodeId) -> bool:
-        return self.node(node) in self._SyncObj__connectedNodes
+    def _in_order(self, nodes: Set[NodeId]) -> dict[PeerNode, None]:
+        """Return ``nodes`` without this node, as a sorted set, so that runs are deterministic."""
+        return {self._nodes[node]: None for node in sorted(nodes - {self.selfNode.id})}
 
     def next_index(self, node: NodeId) -> int:
-        return int(self._SyncObj__raftNextIndex[self.node(node)])
+        return self._SyncObj__raftNextIndex[self._nodes[node]]
 
     def set_next_index(self, node: NodeId, index: int) -> None:
-        self._SyncObj__raftNextIndex[self.node(node)] = index
+        self._SyncObj__raftNextIndex[self._nodes[node]] = index
 
     def match_index(self, node: NodeId) -> int:
         """The highest index that ``node`` is known to hold durably, or 0 if this node never led."""
-        return int(self._SyncObj__raftMatchIndex.get(self.node(node), 0))
+        return self._SyncObj__raftMatchIndex.get(self._nodes[node], 0)
 
     def forget_match(self, node: NodeId, index: int) -> None:
         """Lower the match index of ``node`` to ``index``, because its disk was rolled back."""
         matches = self._SyncObj__raftMatchIndex
-        peer = self.node(node)
+        peer = self._nodes[node]
         matches[peer] = min(matches.get(peer, 0), index)
 
     def heard_s_ago(self, node: NodeId) -> float:
         """Seconds since ``node`` last replied to an append."""
         return self._clock.monotonic() - float(
-            self._SyncObj__lastResponseTime.get(self.node(node), float("-inf"))
+            self._SyncObj__lastResponseTime.get(self._nodes[node], float("-inf"))
         )
 
     # --- driving the library ----------------------------------------------------------------------
@@ -398,7 +390,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
 
     def receive(self, node: NodeId, message: dict[str, object]) -> None:
         """Pass a validated message to the library."""
-        self._SyncObj__onMessageReceived(self.node(node), message)
+        self._SyncObj__onMessageReceived(self._nodes[node], message)
 
     def take_vote_request(self, node: NodeId, term: int, log_end: tuple[int, int]) -> None:
         """Handle a vote request. ``log_end`` is (term, index) of the candidate's last entry.

@@ -32,23 +32,8 @@ class Membership:
         self._learners: frozenset[NodeId] = frozenset()
         # Maps each removed member to the index of the list that removed it.
         self._departing: dict[NodeId, int] = {}
-        self.voters: frozenset[NodeId] = frozenset()
-        self.storage_nodes: frozenset[NodeId] = frozenset()
+        self.connected: Final[set[NodeId]] = set()  # It may include nodes that are no members.
         self._propagate()
-
-    @property
-    def effective(self) -> MemberList:
-        return self._lists.effective
-
-    @property
-    def unrecorded(self) -> MemberList | None:
-        """The survivor list from `sos recover`, until the log contains it."""
-        return self._lists.unrecorded
-
-    @property
-    def is_applied(self) -> bool:
-        """Whether the state machine has applied the effective list, and so knows who is removed."""
-        return self._lists.effective is self._lists.base
 
     @property
     def learners(self) -> frozenset[NodeId]:
@@ -65,11 +50,10 @@ class Membership:
 
     def connected_voters(self) -> list[NodeId]:
         """Return the other voters that are connected, sorted."""
-        voters = self.voters - {self.self_id}
-        return sorted(node for node in voters if self._engine.is_connected(node))
+        return [node for node in self._other_voters if node in self.connected]
 
     def connected_storage_nodes(self) -> list[NodeId]:
-        return [node for node in self.storage_nodes if self._engine.is_connected(node)]
+        return sorted(self.storage_nodes & self.connected)
 
     def can_spare(self, peer: NodeId) -> bool:
         """Whether a quorum is connected without ``peer``."""
@@ -84,9 +68,7 @@ class Membership:
 
     def replication_targets(self) -> list[NodeId]:
         """Return the connected replication targets except the storage nodes, sorted."""
-        peers = self.voters | (self._learners - self.storage_nodes) | self._departing.keys()
-        others = peers - {self.self_id}
-        return sorted(node for node in others if self._engine.is_connected(node))
+        return [node for node in self._targets if node in self.connected]
 
     # --- the log ----------------------------------------------------------------------------------
     def scan(self, log: Log, first: int, batch_bytes: int) -> None:
@@ -110,6 +92,7 @@ class Membership:
 
     def applied(self, index: int) -> None:
         self._lists.applied(index)
+        self.is_applied = self.effective is self._lists.base
 
     def reset(self, index: int, members: MemberList) -> None:
         """Adopt the member list of a snapshot at ``index``."""
@@ -161,7 +144,7 @@ class Membership:
         for node, index in list(self._departing.items()):
             if index > commit_index:
                 continue
-            if self._engine.match_index(node) >= index or not self._engine.is_connected(node):
+            if self._engine.match_index(node) >= index or node not in self.connected:
                 del self._departing[node]
                 self._propagate()
             else:
@@ -173,17 +156,25 @@ class Membership:
         """Whether this leader heard from a majority within ``silent_s``."""
         if not self._engine.is_leader():
             return False
-        others = self.voters - {self.self_id}
+        others = self._other_voters
         heard_count = sum(1 for node in others if self._engine.heard_s_ago(node) < silent_s)
         return (heard_count + 1) * 2 > len(others) + 1  # Each ``+ 1`` is the leader itself.
 
     def _propagate(self) -> None:
-        """Pass the effective list, the learners and the departing members to the other parts."""
+        """Derive all that follows from the member lists, the learners and the departing members."""
         members = self._lists.effective
-        self.voters = members.voters
-        self.storage_nodes = members.nodes - members.voters
+        self.effective: MemberList = members
+        # The survivor list from `sos recover`, until the log contains it.
+        self.unrecorded: MemberList | None = self._lists.unrecorded
+        # Whether the state machine has applied the effective list, and so knows who is removed.
+        self.is_applied = members is self._lists.base
+        self.voters: frozenset[NodeId] = members.voters
+        self.storage_nodes: frozenset[NodeId] = members.nodes - members.voters
         for node in members.nodes.intersection(self._departing):
             del self._departing[node]  # The node is a member again.
         non_voters = self.storage_nodes | self._learners | frozenset(self._departing)
+        targets = self.voters | (self._learners - self.storage_nodes) | self._departing.keys()
+        self._targets: list[NodeId] = sorted(targets - {self.self_id})
+        self._other_voters: list[NodeId] = sorted(self.voters - {self.self_id})
         self._engine.set_peers(self.voters, non_voters)
         self._replicator.set_limits({node: index - 1 for node, index in self._departing.items()})

@@ -18,6 +18,7 @@ results. docs/internals/raft.md lists the invariants.
 """
 
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from math import inf
 from random import Random
 from typing import Final, assert_never
@@ -409,7 +410,7 @@ class RaftNode:
                 node=node,
                 voter=node in membership.voters,
                 learner=node in membership.learners,
-                connected=engine.is_connected(node),
+                connected=node in membership.connected,
                 match_index=engine.match_index(node) if is_leader else None,
             )
             for node in sorted((membership.effective.nodes | membership.learners) - {self.self_id})
@@ -598,7 +599,7 @@ class RaftNode:
     def on_connected(self, peer: NodeId) -> None:
         """Handle a new connection. Frames sent on an earlier connection may have been lost."""
         self._engine.use_clock()
-        self._engine.set_connected(peer, True)
+        self._membership.connected.add(peer)
         self._follower.connected()
         self._election.connected(peer)
         if self._engine.is_leader() and self._membership.is_replication_target(peer):
@@ -609,7 +610,7 @@ class RaftNode:
     def on_disconnected(self, peer: NodeId) -> None:
         """Handle the loss of the connection to ``peer``."""
         self._engine.use_clock()
-        self._engine.set_connected(peer, False)
+        self._membership.connected.discard(peer)
         if peer == self._engine.leader():
             self._election.leader_is_gone()
             self._read_index.leader_is_gone()
@@ -618,7 +619,7 @@ class RaftNode:
     def on_frame(self, peer: NodeId, frame: bytes) -> None:
         """Handle one frame. Raises: MessageRefused (close the connection), FatalStop."""
         message = m.decode(frame)
-        self._guarded(lambda: self._receive(peer, message))
+        self._guarded(partial(self._receive, peer, message))
 
     # --- the tick ---------------------------------------------------------------------------------
     def _tick(self) -> None:
@@ -640,10 +641,10 @@ class RaftNode:
         else:
             self._proposals.refuse_queued()
         self._read_index.tick()
-        synced_index = log.synced_index
-        log.start_sync()  # A new leader has appended its no-op.
-        if log.synced_index > synced_index:
-            self._wake()
+        if (synced_index := log.synced_index) < log.last_index:
+            log.start_sync()  # A new leader has appended its no-op, or a sync has ended meanwhile.
+            if log.synced_index > synced_index:
+                self._wake()
         self._follower.flush_replies()
         if self._membership.storage_nodes and engine.is_leader():
             nodes = self._membership.connected_storage_nodes()
@@ -684,7 +685,7 @@ class RaftNode:
             stretch=self._slowdown.cpu.factor,
         ):
             self._step_down_at_s = inf
-            if others_index or self._is_probe_requested:
+            if self._is_probe_requested or (others_index and self._applier.busy_s):
                 self._probe_if_needed(now)
         elif self._step_down_at_s == inf:
             self.listener.on_disk_overdue()
@@ -702,13 +703,15 @@ class RaftNode:
         supply it instead.
         """
         voters = self._membership.connected_voters()
-        match_index = self._engine.match_index
-        best = max(map(match_index, voters), default=0)
-        matches = sorted(
-            best if self._replicator.waits_for_disk(peer) else match_index(peer) for peer in voters
-        )
         majority = len(self._membership.voters) // 2 + 1
-        return matches[-majority] if len(matches) >= majority else 0
+        if len(voters) < majority:
+            return 0
+        matches = {peer: self._engine.match_index(peer) for peer in voters}
+        best = max(matches.values())
+        for peer in voters:
+            if matches[peer] < best and self._replicator.waits_for_disk(peer):
+                matches[peer] = best
+        return sorted(matches.values())[-majority]
 
     def probe_disks(self) -> None:
         """Make an idle leader add a no-op, whose sync shows which members' disks hang."""
@@ -789,7 +792,7 @@ class RaftNode:
             reset = bool(message["reset"])
             self._follower.reply_from_engine(node, next_index, reset=reset, success=success)
         elif kind == "request_vote":
-            if self._engine.is_connected(node):
+            if node in self._membership.connected:
                 log_term, log_index = self._election.log_end()
                 self._send(node, m.RequestVote(self._engine.term(), log_index, log_term))
         elif kind == "response_vote":

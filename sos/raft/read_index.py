@@ -260,7 +260,7 @@ class ReadIndex:
             else:
                 self._send(stranded.node, m.ReadIndexReply(stranded.seq, engine.term(), 0))
         leader = engine.leader()
-        if leader is not None and engine.is_connected(leader):
+        if leader is not None and leader in self._membership.connected:
             requests.follow(engine.term())
             seq = requests.next_request(now_s=self._clock.monotonic())
             if seq is not None:

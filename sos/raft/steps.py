@@ -43,12 +43,9 @@ class StepRunner:
     def __init__(self, worker: Worker | None = None) -> None:
         self._worker = worker
         self._job: Steps[None] | None = None
+        self.is_busy = False  # Whether ``_job`` is set.
         self._running: RunningStep | None = None
         self.uses_thread = False  # Whether the current job, or else the last job, uses the thread.
-
-    @property
-    def is_busy(self) -> bool:
-        return self._job is not None
 
     @property
     def is_disk_slow(self) -> bool:
@@ -60,6 +57,7 @@ class StepRunner:
         if not in_same_thread:
             self.uses_thread = self._worker is not None and self._worker.is_needed()
         self._job = job
+        self.is_busy = True
         self._resume(None, None)
 
     @property
@@ -104,6 +102,7 @@ class StepRunner:
         finally:
             if self._running is None:
                 self._job = None
+                self.is_busy = False
 
 
 def _outcome(

@@ -83,7 +83,7 @@ def wiped_voter(bed: Bed) -> None:
     bed.network.isolate(one.name)
     bed.network.cut -= {pair for pair in bed.network.cut if one.name not in pair}
     new = bed.wipe(voter)
-    assert bed.world.wait_for(lambda: _raft(two)._engine.is_connected(new.name), 5.0)
+    assert bed.world.wait_for(lambda: new.name in _raft(two)._membership.connected, 5.0)
     assert _raft(two).term + 1 == bed.checker_term(one)
     two.campaign()
     bed.world.run_for(0.5)

@@ -52,7 +52,7 @@ class DiskSpaceMonitor:
         self._lacks_margin = False  # From a drop below the reserve until clearly above it.
         self._data_held_until = -inf
         self._blobs_held_until = -inf
-        self._reported_bytes = 0
+        self.reported_bytes = 0  # The last result of ``room_bytes``.
         self.reserve_bytes: Final = sizes.reserve
         self.floor_bytes: Final = sizes.floor
         self.is_low = False
@@ -165,7 +165,7 @@ class DiskSpaceMonitor:
 
         The node then accepts no log entries and must not lead.
         """
-        return self._reported_bytes < self.floor_bytes
+        return self.reported_bytes < self.floor_bytes
 
     def room_bytes(self) -> int:
         """Return the free bytes that the file system reports.
@@ -176,9 +176,9 @@ class DiskSpaceMonitor:
             reported_bytes = free_bytes(self._path)
         except OSError as error:
             _raise_unless_shortage(error)
-            return self._reported_bytes
-        if reported_bytes != self._reported_bytes:  # This runs for each append to the log.
-            self._reported_bytes = reported_bytes
+            return self.reported_bytes
+        if reported_bytes != self.reported_bytes:  # This runs for each append to the log.
+            self.reported_bytes = reported_bytes
             self.free_bytes = subtract_uncommitted(reported_bytes, self._volume)
         return reported_bytes
 

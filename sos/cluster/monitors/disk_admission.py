@@ -35,10 +35,13 @@ class DiskAdmission:
         if self._compaction.pauses_apply:
             return False
         needed = self._disk.floor_bytes // 4
-        room_bytes = self._disk.room_bytes()
+        held_bytes = self._store.held_bytes
+        # A small open transaction measured the space when it began, and so did each append since.
+        is_measured = 0 < held_bytes <= needed
+        room_bytes = self._disk.reported_bytes if is_measured else self._disk.room_bytes()
         # Commit a large transaction instead of reserving for it. Its estimate is generous, and the
         # file would keep the space that a compaction needs.
-        if self._store.held_bytes > max(needed, (room_bytes - self._disk.reserve_bytes) // 2):
+        if held_bytes > max(needed, (room_bytes - self._disk.reserve_bytes) // 2):
             return False
         return room_bytes >= needed and self._store.keep_room(needed)
 

@@ -107,7 +107,7 @@ class FileJournal:
         self._hold_from: int | None = None
         self.recovered: Final = recovered
 
-        self._stop = store.stop  # The index after the last entry, durable or not.
+        self.last_index = store.stop - 1  # The last entry, durable or not.
         self.unsynced_bytes = 0
         # The first index of a truncation that waits for the running job. The store still has the
         # entries from this index on, but they no longer count.
@@ -117,9 +117,9 @@ class FileJournal:
         self._jobs: dict[object, Callable[[], Steps[None]]] = {}
         self._fetched: list[list[Entry]] = []  # Runs of old entries that a reader has asked for.
         self._is_fetched_used = False  # The runs are freed after a second without use.
-        # A cache of the entries [_recent_from, _stop), which includes all unsynced entries.
+        # A cache of the entries from ``_recent_from`` on, which includes all unsynced entries.
         self._recent: dict[int, Entry] = {}
-        self._recent_from = self._stop
+        self._recent_from = store.stop
         self._recent_bytes = 0
         self._first_entry: Entry | None = None
         self._last_entry: Entry | None = None
@@ -132,9 +132,9 @@ class FileJournal:
         last = self._last_entry
         if last is None:
             self._store.restart(idx)
-            self._stop = self._recent_from = idx
+            self._recent_from = idx
         else:
-            assert idx == self._stop, f"entry {idx} added behind {self._stop - 1}"
+            assert idx == self.last_index + 1, f"entry {idx} added behind {self.last_index}"
             assert term >= last[2], f"term {term} added behind {last[2]}"
         command_bytes = len(command)
         assert command_bytes <= RECORD_PAYLOAD_BYTES_MAX
@@ -143,7 +143,7 @@ class FileJournal:
         self._recent[idx] = entry
         self._recent_bytes += command_bytes + _CACHED_OVERHEAD_BYTES
         self._last_entry = entry
-        self._stop = idx + 1
+        self.last_index = idx
 
     def clear(self) -> None:
         """Wait for the queued jobs, and drop every entry.
@@ -153,7 +153,8 @@ class FileJournal:
         self._finish_jobs()
         self._fetched.clear()
         self._store.restart(self._store.first)
-        self._stop = self._recent_from = self._store.first
+        self._recent_from = self._store.first
+        self.last_index = self._store.first - 1
         self.unsynced_bytes = 0
         self._recent.clear()
         self._recent_bytes = 0
@@ -164,7 +165,7 @@ class FileJournal:
         assert entryFrom >= 0
         store = self._store
         stop = store.first + entryFrom
-        if stop >= self._stop:
+        if stop > self.last_index:
             return
         if entryFrom == 0:
             self.clear()
@@ -172,11 +173,11 @@ class FileJournal:
         self._cut_at = stop if self._cut_at is None else min(stop, self._cut_at)
         self._fetched.clear()
         if not self._runner.is_busy:
-            self._apply_cut()
-        for index in range(max(stop, self._recent_from), self._stop):
+            self._apply_cut(self._cut_at)
+        for index in range(max(stop, self._recent_from), self.last_index + 1):
             self._evict_entry(index)
         self._recent_from = min(self._recent_from, stop)
-        self._stop = stop
+        self.last_index = stop - 1
         self._last_entry = self[entryFrom - 1]
         self._count_unsynced()
 
@@ -205,11 +206,11 @@ class FileJournal:
         if item == -1 and self._last_entry is not None:
             return self._last_entry
         first = self._store.first
-        index = (self._stop if item < 0 else first) + item
+        index = (self.last_index + 1 if item < 0 else first) + item
         entry = self._recent.get(index)
         if entry is not None:
             return entry
-        if not first <= index < self._stop:
+        if not first <= index <= self.last_index:
             raise IndexError("no such entry in the journal")
         if index != first:
             return self._store.read(index, index + 1)[0]
@@ -218,7 +219,7 @@ class FileJournal:
         return self._first_entry
 
     def __len__(self) -> int:
-        return self._stop - self._store.first
+        return self.last_index + 1 - self._store.first
 
     def _destroy(self) -> None:
         self.close()
@@ -268,10 +269,6 @@ class FileJournal:
         return self._store.first
 
     @property
-    def last_index(self) -> int:
-        return self._stop - 1
-
-    @property
     def synced_index(self) -> int:
         """The last durable index. An acknowledgement never goes beyond it."""
         stop = self._store.stop
@@ -302,7 +299,7 @@ class FileJournal:
     def start_sync(self) -> None:
         """Continue the queue, and add the unsynced changes to it. Raises as ``sync`` does."""
         self._run_jobs()
-        has_unsynced_entries = self.synced_index < self._stop - 1
+        has_unsynced_entries = self.synced_index < self.last_index
         has_unsynced_truncation = self._cut_at or self._store.must_truncate
         if has_unsynced_entries or has_unsynced_truncation:
             self._enqueue("write", self._write)
@@ -338,9 +335,9 @@ class FileJournal:
 
     def read_entries(self, first: int, count_max: int, bytes_max: int) -> list[Entry]:
         """Read entries from index ``first`` up to either limit, but at least one if it exists."""
-        if not self._store.first <= first < self._stop:
+        if not self._store.first <= first <= self.last_index:
             return []
-        stop = min(first + count_max, self._stop)
+        stop = min(first + count_max, self.last_index + 1)
         return self._read(first, self._stop_within(first, stop, bytes_max))
 
     def cached_entries(self, first: int, count_max: int, bytes_max: int) -> list[Entry]:
@@ -359,9 +356,9 @@ class FileJournal:
 
     def entries_at_hand(self, first: int, count_max: int, bytes_max: int) -> list[Entry]:
         """Like ``read_entries``, but return nothing instead of waiting for a slow disk."""
-        if not self.is_at_hand(first):
+        if first < self._recent_from and not self.is_at_hand(first):
             return []
-        if not (run := self._run_with(first)):
+        if not self._fetched or not (run := self._run_with(first)):
             return self.read_entries(first, count_max, bytes_max)
         start = run[0][1]
         stop = self._stop_within(first, min(first + count_max, start + len(run)), bytes_max)
@@ -392,9 +389,11 @@ class FileJournal:
             self._run_jobs()
 
     def _run_jobs(self) -> None:
-        self._runner.poll()
+        if self._runner.is_busy:
+            self._runner.poll()
         while not self._runner.is_busy:
-            self._apply_cut()
+            if self._cut_at is not None:
+                self._apply_cut(self._cut_at)
             if not self._jobs:
                 return
             job = self._jobs.pop(next(iter(self._jobs)))
@@ -406,9 +405,9 @@ class FileJournal:
             self._runner.finish()
             self._run_jobs()
 
-    def _apply_cut(self) -> None:
-        if self._cut_at is not None and self._cut_at < self._store.stop:
-            self._store.cut(self._cut_at)
+    def _apply_cut(self, cut_at: int) -> None:
+        if cut_at < self._store.stop:
+            self._store.cut(cut_at)
         self._cut_at = None
 
     def _write(self) -> Steps[None]:
@@ -421,7 +420,8 @@ class FileJournal:
             yield from self._store.write(batch)
         finally:
             self._count_unsynced()
-        while self._recent_bytes > self._cache_bytes_max and self._recent_from <= self.synced_index:
+        synced_index = self.synced_index
+        while self._recent_bytes > self._cache_bytes_max and self._recent_from <= synced_index:
             self._evict_entry(self._recent_from)
             self._recent_from += 1
 
@@ -476,14 +476,16 @@ class FileJournal:
     # --- helpers ------------------------------------------------------------------------------
     def _assert_indexes(self) -> None:
         """Assert that the segments and the cache together hold every entry of the log."""
-        assert self._store.first <= self._recent_from <= self.synced_index + 1 <= self._stop
-        assert len(self._recent) == self._stop - self._recent_from, "the cache has a gap"
+        assert (
+            self._store.first <= self._recent_from <= self.synced_index + 1 <= self.last_index + 1
+        )
+        assert len(self._recent) == self.last_index + 1 - self._recent_from, "the cache has a gap"
 
     def _unsynced(self) -> list[Entry]:
-        return [self._recent[index] for index in range(self.synced_index + 1, self._stop)]
+        return [self._recent[index] for index in range(self.synced_index + 1, self.last_index + 1)]
 
     def _count_unsynced(self) -> None:
-        self.unsynced_bytes = sum(len(entry[0]) for entry in self._unsynced())
+        self.unsynced_bytes = sum([len(entry[0]) for entry in self._unsynced()])
 
     def _run_with(self, index: int) -> list[Entry]:
         """Return the fetched run of entries that contains ``index``, or an empty list."""

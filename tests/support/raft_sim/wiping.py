@@ -55,12 +55,8 @@ class Rebuilder:
             raft.propose(encode_members(step.members), lambda _: None)
 
     def _connected(self, host: Host, raft: RaftNode) -> frozenset[NodeId]:
-        engine = raft._engine
-        return frozenset(
-            NodeId(name)
-            for name in self.bed.names
-            if name == host.name or engine.is_connected(name)
-        )
+        connected = raft._membership.connected | {host.name}
+        return frozenset(NodeId(name) for name in self.bed.names if name in connected)
 
     def _situation(
         self,

@@ -8,7 +8,7 @@ from pysyncobj import syncobj
 
 from sos.base.errors import StartRefused
 from sos.raft import engine
-from sos.raft.engine import PeerNode, RaftEngine, check_library
+from sos.raft.engine import RaftEngine, check_library
 
 RAFT = Path(engine.__file__).parent
 
@@ -51,10 +51,3 @@ def test_no_raft_module_imports_pickle() -> None:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Import | ast.ImportFrom):
                 assert "pickle" not in ast.unparse(node), path
-
-
-def test_nodes_hash_alike_in_every_run() -> None:
-    """The library iterates over sets of nodes, and simulations must be deterministic."""
-    assert hash(PeerNode("n1@0000000000000001")) == 3719586399
-    assert PeerNode("a") == PeerNode("a")
-    assert PeerNode("a") != PeerNode("b")
