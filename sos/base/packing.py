@@ -1,35 +1,35 @@
-"""The only module that uses msgpack. Unpacking untrusted bytes raises only PackingError. Pure."""
+"""Packs and unpacks untyped msgpack. Unpacking untrusted bytes raises only PackingError. Pure.
 
-from collections.abc import Sequence
+msgspec packs, and the msgpack library unpacks. msgspec's untyped decoder is faster, but it accepts
+arrays as map keys and more than 1,024 levels of nesting, and it refuses distant timestamps. Nodes
+that disagreed about the validity of a command would diverge.
+"""
+
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgpack
-
-_REQUEST_ID_BYTES: Final = 16
-# A packer keeps the buffer of the largest value that it has packed.
-_KEPT_BYTES_MAX: Final = 1 << 20
+from msgspec.msgpack import Encoder, Ext
 
 
 class PackingError(ValueError):
     """The bytes are not one complete msgpack value of the allowed kinds."""
 
 
-def pack(value: object) -> bytes:
-    """Return the canonical bytes of None, bool, int, float, str, bytes, list, tuple or dict."""
-    packed: bytes = _packer.pack(value)
-    if len(packed) > _KEPT_BYTES_MAX:
-        _replace_packer()
-    return packed
+def _as_builtin(value: object) -> object:
+    """Convert a value that msgspec cannot pack. Raises: TypeError."""
+    if isinstance(value, str):  # Some parsers return subclasses, which may override ``__str__``.
+        return str.__str__(value)
+    if isinstance(value, msgpack.Timestamp):  # ``unpack`` can return this.
+        return Ext(-1, value.to_bytes())
+    for builtin in (bytes, int, float):
+        if isinstance(value, builtin):
+            return builtin(value)
+    raise TypeError(f"cannot pack a value of type {type(value).__name__}")
 
 
-def _replace_packer() -> None:
-    global _packer
-    _packer = msgpack.Packer(use_bin_type=True)
-
-
-# The packer is shared because ``packb`` allocates 256 KiB for every value. Sharing is safe: a call
-# holds the GIL throughout, and a failed call resets the packer.
-_packer = msgpack.Packer(use_bin_type=True)
+# Returns the canonical bytes of None, bool, int, float, str, bytes, list, tuple or dict.
+pack: Final[Callable[[object], bytes]] = Encoder(enc_hook=_as_builtin).encode
 
 
 def unpack(data: bytes | bytearray | memoryview) -> Any:  # noqa: ANN401 - callers validate it
@@ -71,22 +71,3 @@ def unpack_each(values: Sequence[bytes]) -> list[Any]:
 
 def _refuse_extension(code: int, data: bytes) -> object:
     raise PackingError(f"extension type {code} is not allowed")
-
-
-def check_request_rows(rows: object, *, number_max: int) -> list[tuple[bytes, int, bytes]]:
-    """Validate a log entry's (request id, number, payload) rows. Raises: PackingError."""
-    if type(rows) is not list:
-        raise PackingError("invalid request rows: expected a list")
-    checked = []
-    for row in rows:
-        if type(row) is not list or len(row) != 3:
-            raise PackingError("invalid request row: expected three fields")
-        request_id, number, payload = row
-        if type(request_id) is not bytes or len(request_id) != _REQUEST_ID_BYTES:
-            raise PackingError("invalid request row: the request id must have 16 bytes")
-        if type(number) is not int or not 0 <= number <= number_max:
-            raise PackingError("invalid request row: the number is out of range")
-        if type(payload) is not bytes:
-            raise PackingError("invalid request row: the payload must be bytes")
-        checked.append((request_id, number, payload))
-    return checked

@@ -9,16 +9,18 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from copy import replace
 from functools import partial
-from typing import Any, Final
+from typing import Annotated, Any, Final, get_args
 
+from msgspec import Meta
+
+from sos.base import wire
 from sos.base.features import LEVEL_BASE, LEVEL_UNKNOWN, check_version
 from sos.base.names.node_id import name_of
 from sos.base.names.roles import Role
-from sos.base.packing import PackingError, check_request_rows, pack, unpack
+from sos.base.packing import PackingError, pack, unpack
 from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import Command, Operation
 from sos.catalog.schema.fields import (
-    NUMBER_MAX,
     access_key_id,
     exact_bytes,
     flag,
@@ -110,23 +112,25 @@ def command_level(data: bytes) -> int:
 # The tags of the results whose base form is derived from their class. Add a new result here.
 _RESULT_TAGS: Final[dict[type, int]] = {TaskStarted: 105, Transacted: 110, TransactionRefused: 111}
 _RESULT_ENCODERS: Final = {cls: Layout(cls).encoder(1, tag, 1) for cls, tag in _RESULT_TAGS.items()}
-_RESULT_EXTENSION: Final = extension_of(Result)
+_RESULT_EXTENSIONS: Final = {cls: extension_of(cls) for cls in get_args(Result)}
 
 
 def encode_result(result: Result) -> bytes:
     """Return the bytes of ``result``, as stored under the request id and sent to the gateway."""
     to_array = _RESULT_ENCODERS.get(type(result))
     base = encode_compact_result(result) if to_array is None else pack(to_array(result))
-    extended = _RESULT_EXTENSION and _RESULT_EXTENSION.extend(result, base)
+    extension = _RESULT_EXTENSIONS[type(result)]
+    extended = extension and extension.extend(result, base)
     return pack(extended) if extended else base
 
 
 def _extended_result(level: int, fields: list[Any]) -> Result:
     base, later = fields
-    if _RESULT_EXTENSION is None:
-        raise refuse("extended result")
-    base_result = decode_versioned(_BASE_RESULTS, base, "result")
-    result: Result = _RESULT_EXTENSION.restore(base_result, level, later)
+    result = decode_versioned(_BASE_RESULTS, base, "result")
+    if extension := _RESULT_EXTENSIONS[type(result)]:
+        result = extension.restore(result, level, later)
+    elif later != {}:
+        raise refuse("map of later fields")
     return result
 
 
@@ -145,6 +149,12 @@ def decode_result(data: bytes) -> Result:
 
 
 # --- log entries ----------------------------------------------------------------------------------
+_decode_rows: Final[Callable[[memoryview], list[tuple[bytes, int, bytes]]]] = wire.decoder(
+    Annotated[list[tuple[wire.Id, wire.Number, bytes]], Meta(max_length=OPERATIONS_MAX)],
+    PackingError,
+)
+
+
 def encode_entry(operations: Sequence[Operation]) -> bytes:
     """Return the payload of a log entry with at most ``OPERATIONS_MAX`` operations."""
     assert len(operations) <= OPERATIONS_MAX
@@ -168,10 +178,7 @@ def decode_entry_rows(payload: bytes) -> list[tuple[bytes, int, bytes]]:
     """Like ``decode_entry``, but return plain tuples, which apply builds faster."""
     if payload[:1] != _OPERATIONS_PREFIX:
         raise refuse("operations entry")
-    rows = unpack(memoryview(payload)[1:])
-    if type(rows) is not list or len(rows) > OPERATIONS_MAX:
-        raise refuse("operations entry")
-    return check_request_rows(rows, number_max=NUMBER_MAX)
+    return _decode_rows(memoryview(payload)[1:])
 
 
 # --- members and formation ------------------------------------------------------------------------

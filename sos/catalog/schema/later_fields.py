@@ -29,6 +29,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from enum import Enum
 from functools import cache
+from operator import attrgetter, itemgetter
 from types import UnionType
 from typing import Annotated, Any, Final, NamedTuple, Protocol, Union, get_args, get_origin
 
@@ -65,6 +66,11 @@ class Extension:
 
     def __init__(self, shape: _Shape) -> None:
         self._shape = shape
+        # Most values use nothing newer than their base form. One comparison of their watched
+        # attributes shows that without a walk. If a type has none, the comparison always fails.
+        unset = shape.unset_attributes() if isinstance(shape, _RecordShape) else None
+        self._watched = attrgetter(*unset) if unset else type
+        self._unset = itemgetter(*unset)(unset) if unset else None
 
     def extend(
         self, value: object, base: object, tag: int = EXTENDED_TAG, base_level: int = FROZEN_LEVEL
@@ -73,6 +79,8 @@ class Extension:
 
         ``base`` is that base form, as an array or as packed bytes.
         """
+        if self._watched(value) == self._unset:
+            return None
         search = _Search(reads_content=True)
         later = self._shape.collect(value, search)
         if not later and search.level <= max(base_level, FROZEN_LEVEL):
@@ -97,6 +105,8 @@ class Extension:
 
     def check_base(self, value: object, base_level: int = FROZEN_LEVEL) -> None:
         """Reject a base form with a newer enum member or class, as older nodes do."""
+        if self._watched(value) == self._unset:
+            return
         search = _Search(reads_content=False)
         self._shape.collect(value, search)
         if search.level > max(base_level, FROZEN_LEVEL):
@@ -322,6 +332,27 @@ class _RecordShape:
             last_names = list(field_types(cls))[len(field_types(cls)) - len(levels) :]
             assert last_names == list(levels), f"the later fields of {cls.__name__} must be last"
         self.can_raise_level = bool(self._level or self._content_level or self._fields)
+
+    def unset_attributes(self) -> dict[str, object] | None:
+        """Return values, by dotted attribute name, with which ``collect`` finds nothing.
+
+        Returns None if there are no such values.
+        """
+        if self._level or self._content_level is not None:
+            return None
+        unset: dict[str, object] = {}
+        for name, (shape, _, default, codec) in self._fields.items():
+            if codec is not None:
+                unset[name] = default
+            elif isinstance(shape, _UnionShape):
+                unset[name] = None
+            elif isinstance(shape, _SequenceShape):
+                unset[name] = ()
+            elif isinstance(shape, _RecordShape) and (nested := shape.unset_attributes()):
+                unset |= {f"{name}.{path}": value for path, value in nested.items()}
+            else:
+                return None
+        return unset
 
     def collect(self, value: object, search: _Search) -> _Map:
         search.note(self._level)

@@ -16,7 +16,7 @@ import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum
-from functools import partial
+from functools import cached_property, partial
 from operator import attrgetter
 from types import NoneType
 from typing import Annotated, Any, Final, get_args, get_origin
@@ -190,23 +190,34 @@ class Layout:
         """Return the number of items in each version, oldest first."""
         return sorted(self._lengths)
 
-    def decode(self, array: Sequence[Any]) -> dict[str, Any]:
-        """Validate an unpacked array and return its fields by name.
+    @cached_property
+    def decode(self) -> Callable[[Sequence[Any]], dict[str, Any]]:
+        """The function that validates an unpacked array and returns its fields by name.
 
-        Raises: ValueError (which includes PackingError), TypeError, LookupError.
+        It raises ValueError (which includes PackingError), TypeError or LookupError. Its source is
+        generated on first use, so that it needs no loop. Each valid length gets a branch:
+
+            if len(array) == 2:
+                return {"bucket": decode_0(array[0]), "key": decode_1(array[1])}
         """
-        decoders = self._decoders
-        fields: dict[str, Any] = {}
-        if len(array) not in self._lengths:
-            if self._surplus is None or len(array) < len(decoders):
-                raise refuse("number of fields")
-            if self._surplus:
-                fields[self._surplus] = array[len(decoders) :]
-        for (name, decode), item in zip(decoders, array):  # noqa: B905 - lengths are checked above
-            fields[name] = decode(item)
-        if _NESTED in fields:
-            fields.update(fields.pop(_NESTED))
-        return fields
+        namespace: dict[str, Any] = {"refuse": refuse}
+        entries = []
+        for index, (name, decode_item) in enumerate(self._decoders):
+            namespace[f"decode_{index}"] = decode_item
+            label = "**" if name == _NESTED else f"{name!r}: "
+            entries.append(f"{label}decode_{index}(array[{index}])")
+        branches = {f"== {length}": entries[:length] for length in self.lengths()}
+        if self._surplus is not None:
+            surplus = [f"{self._surplus!r}: array[{len(entries)}:]"] if self._surplus else []
+            branches[f"> {len(entries)}"] = entries + surplus
+        lines = ["def decode(array):"]
+        for test, fields in branches.items():
+            lines += [f"    if len(array) {test}:", f"        return {{{', '.join(fields)}}}"]
+        lines.append("    raise refuse('number of fields')")
+        code = compile("\n".join(lines), f"<layout of {self._cls.__name__}>", "exec")
+        exec(code, namespace)  # noqa: S102 - the source contains only the names of fields
+        decode: Callable[[Sequence[Any]], dict[str, Any]] = namespace["decode"]
+        return decode
 
 
 def decode_versioned[Decoded](

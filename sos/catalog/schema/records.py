@@ -126,7 +126,7 @@ def decode_listed(rows: Sequence[tuple[bytes, bytes, bytes]]) -> list[ListedObje
         else:
             raise _first_error(rows)
         entry = (key.decode(), size_bytes, etag or md5.hex(), modified_ms, ALGORITHMS[algorithm])
-        label = storage_class_from(headers) if type(headers) is list else STANDARD_CLASS
+        label = storage_class_from(headers) if headers and type(headers) is list else STANDARD_CLASS
         listed.append(_listed_object((*entry, *more, label)))
     return listed
 
@@ -146,7 +146,7 @@ _PLAIN_LISTED: Final[tuple[Any, ...]] = (False, False, NULL_VERSION, 0, 0, "")
 
 def is_marker_row(value: bytes) -> bool:
     """Return whether a listed row shows no object, from six bytes and without verifying it."""
-    if _OBJECT.extended_starts and _OBJECT.is_extended(value):
+    if _OBJECT.is_extended(value):
         with suppress(PackingError):  # The caller's next step verifies the row.
             base = unpack(value[CHECKSUM_BYTES:])[2]
             return type(base) is bytes and base.startswith(_MARKER_STARTS)
@@ -165,6 +165,8 @@ _MARKER_STARTS: Final = (
     pack((33, 4, True, *range(22)))[:6],
     pack((221, 1, 0))[:4],  # A key that has only before-images (``history_tables.IMAGE_KEYS``).
 )
+# ``is_marker_row`` is False for any row whose body starts otherwise. A listing tests this first.
+POSSIBLE_MARKER_STARTS: Final = _MARKER_STARTS + _OBJECT.extended_starts
 # This bypasses the named tuple's constructor, which is written in Python.
 _listed_object: Final = partial(tuple.__new__, ListedObject)
 

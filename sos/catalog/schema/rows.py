@@ -139,7 +139,7 @@ class RowCodec[Record]:
         return base if extended is None else pack(extended)
 
     def _decode(self, row_key: bytes, value: bytes) -> Record:
-        if not self.is_extended(value):
+        if not value.startswith(self.extended_starts, CHECKSUM_BYTES):  # Inlines ``is_extended``.
             return self._decode_base(row_key, value)
         assert self._extension is not None
         level, base, later = _extended_parts(row_key, value)

@@ -9,7 +9,7 @@ released nodes do.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import Struct, structs
 
@@ -35,6 +35,14 @@ class Version(Struct, frozen=True):
     check: Callable[[dict[str, Any]], object] | None = None
 
 
+class _Wrapper(NamedTuple):
+    """A wrapper of one class, for the values whose ``watched`` part differs from ``unset``."""
+
+    watched: Callable[[Any], object]
+    unset: object
+    encode: Callable[[Any], list[object]]
+
+
 class Registry[Value]:
     """The encoders, decoders and feature levels of the base forms of tagged values."""
 
@@ -45,6 +53,8 @@ class Registry[Value]:
         self.levels: dict[tuple[int, int], int] = {}
         self.classes: dict[tuple[int, int], tuple[type, ...]] = {}  # What each decoder can return.
         self.fenced: set[type] = set()
+        self._bare_encoders: dict[type, Callable[[Any], list[object]]] = {}
+        self._wrappers: dict[type, tuple[_Wrapper, ...]] = {}  # The outermost is first.
 
     def encode(self, value: Value) -> bytes:
         """Return the canonical bytes of ``value``."""
@@ -88,6 +98,7 @@ class Registry[Value]:
             for version in versions:
                 self._add_decoder(tag, version, (cls,), _decoder(cls, parsed, version, finish))
             self.encoders[cls] = _encoder(tag, parsed, versions, defaults)
+            self._bare_encoders[cls] = self.encoders[cls]
             return cls
 
         return register
@@ -98,20 +109,20 @@ class Registry[Value]:
         version: Version,
         classes: tuple[type, ...],
         *,
+        field: str | Mapping[type, str] = "",
+        unset: object = None,
         split: Callable[[Any], tuple[Any, ...]],
         join: Callable[..., Value],
     ) -> None:
         """Register ``[tag, version, bytes of another value, items...]`` for ``classes``.
 
-        A value is wrapped if ``version.when`` holds. ``split`` returns the inner value followed by
-        the items, and ``join`` is its inverse. A later wrapper encloses an earlier one.
+        A value is wrapped if ``version.when`` holds, or if ``field`` differs from ``unset``. The
+        field has a dotted name, which may depend on the class. ``split`` returns the inner value
+        followed by the items, and ``join`` is its inverse. A later wrapper encloses an earlier one.
         """
-        when = version.when
-        assert when is not None
+        assert (version.when is None) == bool(field), "a wrapper needs a field or a condition"
 
         def encode(encode_inner: Callable[[Any], list[object]], value: object) -> list[object]:
-            if not when(value):
-                return encode_inner(value)
             inner, *rest = split(value)
             return [tag, version.number, pack(encode_inner(inner)), *rest]
 
@@ -124,7 +135,15 @@ class Registry[Value]:
 
         self._add_decoder(tag, version, classes, decode)
         for cls in classes:
-            self.encoders[cls] = partial(encode, self.encoders[cls])
+            wrap = partial(encode, self.encoders[cls])
+            if version.when is None:
+                name = field if isinstance(field, str) else field[cls]
+                wrapper = _Wrapper(attrgetter(name), unset, wrap)
+            else:
+                wrapper = _Wrapper(version.when, False, wrap)
+            wrappers = (wrapper, *self._wrappers.get(cls, ()))
+            self._wrappers[cls] = wrappers
+            self.encoders[cls] = partial(_encode_outermost, wrappers, self._bare_encoders[cls])
 
     def _add_decoder(
         self,
@@ -138,6 +157,16 @@ class Registry[Value]:
         self.decoders[tag, version.number] = decode
         self.levels[tag, version.number] = version.level
         self.classes[tag, version.number] = classes
+
+
+def _encode_outermost(
+    wrappers: Sequence[_Wrapper], encode_bare: Callable[[Any], list[object]], value: object
+) -> list[object]:
+    """Encode ``value`` with the first wrapper that it needs, if there is one."""
+    for watched, unset, encode in wrappers:
+        if watched(value) != unset:
+            return encode(value)
+    return encode_bare(value)
 
 
 def _decoder(

@@ -72,8 +72,9 @@ def _join_lock(inner: PutObject | CopyObject | CreateUpload, lock: object) -> Co
 
 COMMAND_FORMS.declare_wrapper(
     33,
-    Version(1, LEVEL_ACCESS_CONTROL, when=lambda c: c.lock is not None),
+    Version(1, LEVEL_ACCESS_CONTROL),
     (PutObject, CopyObject, CreateUpload),
+    field="lock",
     split=lambda c: (replace(c, lock=None), lock_fields(c.lock)),
     join=_join_lock,
 )
@@ -87,11 +88,19 @@ def _join_bypass(inner: DeleteObject | DeleteObjects) -> Command:
 
 COMMAND_FORMS.declare_wrapper(
     BYPASS_TAG,
-    Version(1, LEVEL_ACCESS_CONTROL, when=lambda c: c.bypasses),
+    Version(1, LEVEL_ACCESS_CONTROL),
     (DeleteObject, DeleteObjects),
+    field="bypasses",
+    unset=False,
     split=lambda c: (replace(c, bypasses=False),),
     join=_join_bypass,
 )
+
+
+def _header_fields(name: str) -> dict[type, str]:
+    """Return where each command keeps a header that ``CopyObject`` has as a field of its own."""
+    in_headers = (PutObject, CreateUpload, ImportVersion)
+    return {CopyObject: name, **dict.fromkeys(in_headers, f"headers.{name}")}
 
 
 def _storage_class(write: PutObject | CopyObject | CreateUpload) -> str:
@@ -106,8 +115,10 @@ def _with_storage_class(write: PutObject | CopyObject | CreateUpload, label: obj
 
 COMMAND_FORMS.declare_wrapper(
     36,
-    Version(1, LEVEL_IDEMPOTENT_WRITES, when=lambda c: _storage_class(c) != STANDARD_CLASS),
+    Version(1, LEVEL_IDEMPOTENT_WRITES),
     (PutObject, CopyObject, CreateUpload),
+    field=_header_fields("storage_class"),
+    unset=STANDARD_CLASS,
     split=lambda c: (_with_storage_class(c, STANDARD_CLASS), _storage_class(c)),
     join=_with_storage_class,
 )
@@ -121,8 +132,10 @@ def _join_expiry(inner: CreateAccessKey, expires_ms: object) -> Command:
 
 COMMAND_FORMS.declare_wrapper(
     46,
-    Version(1, LEVEL_QUOTAS, when=lambda c: c.expires_ms != 0),
+    Version(1, LEVEL_QUOTAS),
     (CreateAccessKey,),
+    field="expires_ms",
+    unset=0,
     split=lambda c: (replace(c, expires_ms=0), c.expires_ms),
     join=_join_expiry,
 )
@@ -136,8 +149,9 @@ def _join_sealed_secret(inner: CreateAccessKey | RotateRootKey, sealed: object) 
 
 COMMAND_FORMS.declare_wrapper(
     73,
-    Version(1, LEVEL_QUOTAS, when=lambda c: c.sealed_secret is not None),
+    Version(1, LEVEL_QUOTAS),
     (CreateAccessKey, RotateRootKey),
+    field="sealed_secret",
     split=lambda c: (replace(c, sealed_secret=None), wrapped_key_fields(c.sealed_secret)),
     join=_join_sealed_secret,
 )
@@ -151,8 +165,10 @@ def _join_creator(inner: CreateAccessKey, creator: object) -> Command:
 
 COMMAND_FORMS.declare_wrapper(
     9,
-    Version(5, LEVEL_TEAMS, when=lambda c: c.creator != ""),
+    Version(5, LEVEL_TEAMS),
     (CreateAccessKey,),
+    field="creator",
+    unset="",
     split=lambda c: (replace(c, creator=""), c.creator),
     join=_join_creator,
 )
@@ -166,8 +182,9 @@ def _join_encryption(inner: PutObject | CopyObject | CreateUpload, encryption: o
 
 COMMAND_FORMS.declare_wrapper(
     67,
-    Version(1, LEVEL_QUOTAS, when=lambda c: c.encryption is not None),
+    Version(1, LEVEL_QUOTAS),
     (PutObject, CopyObject, CreateUpload),
+    field="encryption",
     split=lambda c: (c, encryption_fields(c.encryption)),  # The inner encoders omit the field.
     join=_join_encryption,
 )
@@ -181,8 +198,10 @@ def _join_salt(inner: UploadPart, salt: object) -> Command:
 
 COMMAND_FORMS.declare_wrapper(
     68,
-    Version(1, LEVEL_QUOTAS, when=lambda c: c.salt != b""),
+    Version(1, LEVEL_QUOTAS),
     (UploadPart,),
+    field="salt",
+    unset=b"",
     split=lambda c: (replace(c, salt=b""), c.salt),
     join=_join_salt,
 )
@@ -250,15 +269,19 @@ COMMAND_FORMS.declare_wrapper(
 )
 COMMAND_FORMS.declare_wrapper(
     126,
-    Version(1, LEVEL_ENCODED_BODIES, when=lambda c: c.reads_window),
+    Version(1, LEVEL_ENCODED_BODIES),
     (CopyObject,),
+    field="reads_window",
+    unset=False,
     split=lambda c: (replace(c, reads_window=False),),
     join=lambda inner: replace(inner, reads_window=True),
 )
 COMMAND_FORMS.declare_wrapper(
     IF_DELETED_TAG,
-    Version(1, LEVEL_ENCODED_BODIES, when=lambda c: c.if_deleted),
+    Version(1, LEVEL_ENCODED_BODIES),
     (DeleteObjects,),
+    field="if_deleted",
+    unset=False,
     split=lambda c: (replace(c, if_deleted=False),),
     join=lambda inner: replace(inner, if_deleted=True),
 )
@@ -282,8 +305,9 @@ def _with_redirect(write: _WriteWithHeaders, location: str | None) -> Command:
 
 COMMAND_FORMS.declare_wrapper(
     98,
-    Version(1, LEVEL_TEAMS, when=_has_redirect),
+    Version(1, LEVEL_TEAMS),
     get_args(_WriteWithHeaders),
+    field=_header_fields("redirect_location"),
     split=lambda c: (_with_redirect(c, None), _redirect_location(c)),
     join=lambda inner, location: _with_redirect(inner, text(location)),
 )

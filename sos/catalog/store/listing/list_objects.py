@@ -9,7 +9,13 @@ from typing import Final
 
 from sos.catalog.schema.keys import OBJECTS, PIECE, Tree, deep_node, root_node, seek_key, successor
 from sos.catalog.schema.model import Switch
-from sos.catalog.schema.records import decode_listed, is_marker_row, unseal
+from sos.catalog.schema.records import (
+    CHECKSUM_BYTES,
+    POSSIBLE_MARKER_STARTS,
+    decode_listed,
+    is_marker_row,
+    unseal,
+)
 from sos.catalog.schema.results import KeyPage, ListedObject
 from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store.environment import Transaction
@@ -134,7 +140,7 @@ def scan_keys(
         rows = visible_rows(transaction, bucket_id, start, target, switch)
         target = None
         for row in rows:
-            if is_marker_row(row[2]):
+            if row[2].startswith(POSSIBLE_MARKER_STARTS, CHECKSUM_BYTES) and is_marker_row(row[2]):
                 unseal(row[1], row[2])
                 skipped += 1
                 if skipped % SLICE_SKIPS:
