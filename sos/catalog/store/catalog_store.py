@@ -100,6 +100,7 @@ class CatalogStore:
         self._generation = generation
         self._is_failed = False
         self._batch: Batch | None = None  # The open transaction.
+        self._committed: Batch | None = None  # The last batch, which the next transaction resumes.
         # The entries of the open transaction, which are applied again if the map is too small.
         self._held: list[Entry] = []
         # The index of the last entry, applied by this process, that reported a lost replica.
@@ -225,11 +226,13 @@ class CatalogStore:
     def _open_batch(self) -> Batch:
         """Return the open batch. A new batch first reapplies the entries of an aborted one."""
         if self._batch is None:
-            self._batch = Batch(
-                begin(self._environment, write=True),
-                replace(self._state),
-                dedupe_entries=self._dedupe_entries,
-            )
+            batch = self._committed
+            self._committed = None  # The caches of an aborted batch would be ahead of the file.
+            transaction = begin(self._environment, write=True)
+            state = replace(self._state)
+            if batch is None or not batch.resume(transaction, state):
+                batch = Batch(transaction, state, dedupe_entries=self._dedupe_entries)
+            self._batch = batch
             for entry in self._held:
                 self._batch.apply(entry)
         return self._batch
@@ -296,6 +299,7 @@ class CatalogStore:
         elif batch.has_member_list or self.unsynced_bytes >= UNSYNCED_BYTES_MAX:
             self.sync()
         self._state = batch.state
+        self._committed = batch
         hit("apply.after_commit")
 
     def restore_row(self, row_key: bytes, original: bytes) -> bool:
@@ -608,6 +612,7 @@ class CatalogStore:
         """
         point = check_snapshot(file)
         self.commit()  # An open transaction would outlive its environment.
+        self._committed = None
         self._idle.release()
         old = self._environment
         generation = self._generation + 1

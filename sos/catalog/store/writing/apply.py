@@ -7,6 +7,7 @@ import hashlib
 import mmap
 import struct
 from collections.abc import Sequence
+from functools import cached_property
 from typing import Final, Protocol
 
 from sos.base.failpoints import hit
@@ -77,7 +78,11 @@ class Entry(Protocol):
 
 
 class Batch:
-    """Applies entries, in order, in one write transaction."""
+    """Applies entries, in order, in one write transaction at a time.
+
+    A new batch reads about a dozen rows, so the store resumes a batch after its commit. That cannot
+    change the writes, because they never depend on how entries are grouped into batches.
+    """
 
     def __init__(
         self, transaction: Transaction, state: CatalogState, *, dedupe_entries: int
@@ -92,11 +97,25 @@ class Batch:
         self._handlers |= self._part_counter.handlers() | self._rewrapper.handlers()
         self._handlers |= HistoryWriter(self._rows).handlers()
         self._dedupe_entries = dedupe_entries
-        self._epoch: int | None = None  # The recovery epoch, loaded on first use.
+        self._transaction_id = transaction.id()
         self._skipped = numbering_of(self._rows).skipped
         self.loss_index = 0  # The last entry that reported the loss of a listed replica.
         self.has_member_list = False
         self.held_bytes = 0  # An estimate of how much the commit will write.
+
+    def resume(self, transaction: Transaction, state: CatalogState) -> bool:
+        """Continue in a later transaction of the same file, after this batch has committed.
+
+        Returns False if another writer has committed since, which may have changed cached rows.
+        """
+        if transaction.id() != self._transaction_id + 1:
+            return False
+        self._transaction_id += 1
+        self.state = state
+        self._rows.resume(transaction, state)
+        self.has_member_list = False
+        self.held_bytes = 0
+        return True
 
     def finish(self) -> None:
         """Write the cached rows and the state row."""
@@ -129,9 +148,8 @@ class Batch:
         state.term = entry.term
         self._rows.trail.clear()
         self._forget_requests(index - self._dedupe_entries - 1)
-        self._blobs.continue_deferred_work()
-        self._uploads.continue_releasing()
-        self._part_counter.continue_backfill()
+        if self._rows.has_deferred_work:
+            self._continue_deferred_work()
         payload = entry.payload
         results: list[bytes] | None = None
         if payload:
@@ -150,6 +168,14 @@ class Batch:
         self.held_bytes += PAGE_BYTES * len(self._rows.trail) + 2 * len(payload)
         self._advance_chain(index, entry.term)
         return results
+
+    def _continue_deferred_work(self) -> None:
+        """Do a step of each kind of deferred work. The work has ended once no step writes a row."""
+        written_count = len(self._rows.trail)
+        self._blobs.continue_deferred_work()
+        self._uploads.continue_releasing()
+        self._part_counter.continue_backfill()
+        self._rows.has_deferred_work = len(self._rows.trail) > written_count
 
     def continue_at(self, index: int) -> None:
         """Move to ``index`` without log entries, and drop the rows that would have expired."""
@@ -196,7 +222,7 @@ class Batch:
         command = operation.command
         if command is None:
             return Rejection.UNKNOWN_COMMAND
-        epoch = self._recovery_epoch() if self._rows.feature_level >= LEVEL_RECOVERY_EPOCH else 0
+        epoch = self._epoch if self._rows.feature_level >= LEVEL_RECOVERY_EPOCH else 0
         position = Position(index=index, ordinal=ordinal, epoch=epoch, skipped=self._skipped)
         decision = decide(self._rows, command, position)
         handlers = self._handlers
@@ -210,11 +236,10 @@ class Batch:
             self._skipped = numbering_of(self._rows).skipped
         return decision.result
 
-    def _recovery_epoch(self) -> int:
-        """Return the epoch of the stored member list, which `sos recover` changes."""
-        if self._epoch is None:
-            self._epoch = self._rows.member_list().epoch
-        return self._epoch
+    @cached_property
+    def _epoch(self) -> int:
+        """The epoch of the stored member list, which `sos recover` changes."""
+        return self._rows.member_list().epoch
 
     def _raise_level(self, level: int, index: int) -> None:
         """Raise the catalog's feature level, and start the backfills that the new level needs.
@@ -225,6 +250,7 @@ class Batch:
         check_level(f"log entry {index}", level)
         before = self._rows.feature_level
         self._rows.feature_level = level
+        self._rows.has_deferred_work = True
         self._rows.replace(keys.LEVEL_KEY, records.encode_level(level))
         if before < LEVEL_QUOTAS <= level:
             self._part_counter.start_backfill()

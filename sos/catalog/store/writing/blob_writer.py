@@ -1,4 +1,4 @@
-"""Writes the rows of blobs, inline bodies and missing replicas within one transaction."""
+"""Writes the rows of blobs, inline bodies and missing replicas."""
 
 import struct
 from copy import replace
@@ -333,6 +333,7 @@ class BlobRowWriter:
 
     def _save_discarded_lists(self, nodes: list[NodeId]) -> None:
         self._discarded_lists = nodes
+        self._rows.has_deferred_work = True
         if nodes:
             self._rows.replace(keys.DROPPING_KEY, records.encode_nodes(nodes))
         else:

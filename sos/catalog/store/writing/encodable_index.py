@@ -16,14 +16,14 @@ from sos.catalog.store.writing.writer import RowWriter
 
 
 class EncodableIndex:
-    """Updates the index within one transaction."""
+    """Updates the index."""
 
     def __init__(self, rows: RowWriter) -> None:
         self._rows = rows
         self._state = rows.get(ENCODABLE, None) if rows.feature_level >= LEVEL_ERASURE else None
 
     def continue_backfill(self) -> None:
-        """Visit the next blobs, if the backfill is due. This runs once per entry."""
+        """Visit the next blobs, if the backfill is due."""
         state = self._state or Encodable()
         if self._rows.feature_level < LEVEL_ERASURE or state.position is None:
             return
@@ -38,6 +38,7 @@ class EncodableIndex:
         """Include smaller blobs, which takes another backfill."""
         if self._state is not None and min_bytes < self._state.min_bytes:
             self._save(replace(self._state, min_bytes=min_bytes, position=b""))
+            self._rows.has_deferred_work = True
             self.continue_backfill()
 
     def update(self, record: BlobRecord, *, is_forgotten: bool = False) -> None:

@@ -47,7 +47,7 @@ class Indexed(NamedTuple):
 
 
 class HolderIndex:
-    """Updates the index within one transaction. ``state`` is None while there is no index."""
+    """Updates the index. ``state`` is None while there is no index."""
 
     def __init__(self, rows: RowWriter) -> None:
         self._rows = rows
@@ -85,6 +85,7 @@ class HolderIndex:
         """Record a change between full and partial replication, and start an index if needed."""
         is_new = self.state is None
         self.counts_missing = False
+        self._rows.has_deferred_work = True
         position = b"" if self.state is None else self.state.position
         index = self._rows.state.index
         self._save(HolderIndexState(is_partial=is_partial, since_index=index, position=position))
@@ -92,7 +93,7 @@ class HolderIndex:
             self.continue_backfill()
 
     def continue_backfill(self) -> None:
-        """Index the next blobs, if the backfill is running. This runs once per entry."""
+        """Index the next blobs, if the backfill is running."""
         if self.state is None and self._rows.feature_level >= LEVEL_HOLDER_INDEX:
             self.state = HolderIndexState(is_partial=False, since_index=0, position=b"")
         if self.state is None or self.state.position is None:

@@ -27,7 +27,7 @@ _START: Final = (UploadId(b""), 0)
 
 
 class PartCounter:
-    """Maintains the part counters within one transaction."""
+    """Maintains the part counters."""
 
     def __init__(self, rows: RowWriter) -> None:
         self._rows = rows
@@ -51,7 +51,7 @@ class PartCounter:
         self.continue_backfill()
 
     def continue_backfill(self) -> None:
-        """Count the next parts, if a backfill is running. This runs once per entry."""
+        """Count the next parts, if a backfill is running."""
         if self._position is None:
             return
         self._position = self._count_after(*self._position)

@@ -49,7 +49,7 @@ class UploadWriter:
         }
 
     def continue_releasing(self) -> None:
-        """Continue releasing parts, and then abandoned uploads. This runs once per entry."""
+        """Continue releasing parts, and then abandoned uploads. This begins an entry's budget."""
         self._release_left = PARTS_RELEASED_MAX
         while self._is_releasing and self._release_left:
             row_key = self._rows.first_key(keys.RELEASING)
@@ -73,6 +73,7 @@ class UploadWriter:
             self._rows.take(row_key)
 
     def _release_parts(self, write: writes.ReleaseParts) -> None:
+        self._rows.has_deferred_work = True  # The next entry must at least renew the budget.
         if not self._release(write.upload):
             self._rows.add(keys.releasing_key(write.upload), upload_records.encode_releasing())
             self._is_releasing = True
@@ -154,6 +155,7 @@ class UploadWriter:
     def _abandon_uploads(self, write: writes.AbandonUploads) -> None:
         self._rows.add(keys.abandoned_key(write.bucket_id), upload_records.encode_abandoned())
         self._has_abandoned = True
+        self._rows.has_deferred_work = True
 
     def _drop_first(self, bucket_id: int, key: bytes, uploads: Sequence[UploadId]) -> None:
         """Remove the first uploads of a key, and release their parts.

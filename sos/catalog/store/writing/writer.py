@@ -1,4 +1,4 @@
-"""Writes rows within one transaction, and maintains the record sum and the trail.
+"""Writes rows in one transaction at a time, and maintains the record sum and the trail.
 
 Bucket and member counters change with most operations, so they are cached and written once, by
 ``finish``. The trail is the input to the chain digest. It records the logical writes of an entry,
@@ -45,6 +45,7 @@ from sos.catalog.store.reading.seek import check_absent
 
 _PURGED_PER_WRITE: Final = 2  # More than one, so that the backlog of old rows shrinks.
 _COUNTS: Final = struct.Struct(">QQQ")
+_RECORDS_KEPT: Final = 256  # The most records of one kind that stay cached after a commit.
 _SETTINGS_KEPT: Final = 16  # Every write reads the lifecycle rules, which can take a megabyte.
 
 Handlers = dict[type, Callable[[Any], None]]
@@ -61,6 +62,8 @@ class RowWriter(RowReader):
         self.trail: list[bytes] = []
         self.changed_feeds: set[int] = set()  # Bucket ids, until ``Batch.take_changed_feeds``.
         self.feature_level = self.level()
+        # Whether the next entry must run the deferred work. Set this when such work starts.
+        self.has_deferred_work = True
         self._sum = state.record_sum
         self._buckets: dict[str, BucketRecord | None] = {}
         self._changed_buckets: dict[str, None] = {}
@@ -71,12 +74,20 @@ class RowWriter(RowReader):
         self._members: tuple[Member, ...] | None = None
         self._proved_absent: set[bytes] = set()
 
+    def resume(self, transaction: Transaction, state: CatalogState) -> None:
+        """Continue in the transaction that directly follows this writer's commit."""
+        super().__init__(transaction)
+        self.state = state
+        self._put = transaction.put
+        self._pop = transaction.pop
+        self.changed_feeds.clear()
+
     # --- what rules see, cached where most operations look ----------------------------------------
     def get[Key, Record](self, table: Table[Key, Record], key: Key) -> Record | None:
         """Return a row of a declared table. An absence is proved only once in a transaction."""
         row_key = table.row_key(key)
-        if row_key in self._proved_absent:
-            return self._unchecked_row(row_key, table.decode)
+        if row_key in self._proved_absent and self._get(row_key) is None:
+            return None
         record = self.read_row(row_key, table.decode)
         if record is None:
             self._proved_absent.add(row_key)
@@ -136,7 +147,7 @@ class RowWriter(RowReader):
         }
 
     def finish(self) -> None:
-        """Write the cached rows and the state row."""
+        """Write the cached rows and the state row, and shrink the caches."""
         for name in self._changed_buckets:
             bucket = self._buckets[name]
             if bucket is None:
@@ -152,6 +163,13 @@ class RowWriter(RowReader):
         state = self.state
         state.record_sum = self._sum % SUM_MODULUS
         self._put(keys.STATE_KEY, seal(keys.STATE_KEY, records.encode_state(state)))
+        self._changed_buckets.clear()
+        self._changed_replica_counters.clear()
+        self._proved_absent.clear()
+        self._settings.clear()
+        for cache in (self._buckets, self._access_keys, self._replica_counters):
+            if len(cache) > _RECORDS_KEPT:
+                cache.clear()
 
     # --- rows -------------------------------------------------------------------------------------
     def add(self, row_key: bytes, body: bytes) -> None:

@@ -44,6 +44,9 @@ class Overlay:
     def cursor(self) -> _Cursor:
         return _Cursor(self)
 
+    def id(self) -> int:
+        return self._base.id()
+
     def commit(self) -> None:
         raise AssertionError("a verification changes nothing")
 
