@@ -163,6 +163,20 @@ def test_digests_do_not_depend_on_commits_aborts_or_checkpoints(
     assert_same_rows(store, reference)
 
 
+@pytest.mark.usefixtures("small_steps")
+def test_first_replica_policy_starts_a_backfill_that_later_entries_finish(store, reference):
+    log = Log()
+    run(reference, log, create_bucket(), RaiseLevel(level=9))
+    run(reference, log, *(put(f"k{number}", blob_body(number)) for number in range(1, 12)))
+    for command in (create_bucket(), SetReplicas(replicas=2), *[create_bucket()] * 4):
+        run(reference, log, command)
+
+    for entry in log.entries:
+        store.apply([entry])
+
+    assert_same_rows(store, reference)
+
+
 def test_failed_batch_leaves_no_cached_rows_to_the_next_start(tmp_path, store, reference):
     log = Log()
     run(reference, log, create_bucket())
