@@ -41,7 +41,7 @@ class SyncTimes:
         """Record a completed sync."""
         self.last_s = seconds
         self._recent.append((self.clock.monotonic(), seconds))
-        median_s = median(took_s for _, took_s in self._recent.copy())
+        median_s = median([took_s for _, took_s in self._recent.copy()])
         self.is_fast = classify(sync_s=median_s) is DiskClass.FAST
         self.observe(seconds)
 

@@ -99,11 +99,13 @@ class MeasuredCpuWaits(CpuWaits):
 
     def thread_waited_s(self) -> float | None:
         if sys.platform == "linux":
-            with suppress(OSError, MemoryError, IndexError):
+            try:
                 if not hasattr(self._of_thread, "run_queue"):
                     self._of_thread.run_queue = _RunQueue()
                 run_queue: _RunQueue = self._of_thread.run_queue
                 return run_queue.waited_s()
+            except OSError, MemoryError, IndexError:
+                return None
         return None
 
     def begin_call(self, call: object) -> float:
