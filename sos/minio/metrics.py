@@ -62,7 +62,7 @@ class MinioMetricsApi:
 
     def claims(self, head: RequestHead) -> bool:
         """Distinguish a scrape from a read in a bucket named ``minio``, which has no such token."""
-        if not head.path.startswith("/minio/") or not _PATH.fullmatch(head.path):
+        if not _PATH.fullmatch(head.path):
             return False
         domains = self._settings.domains
         if _bearer_token(head) is None or not self._settings.minio_compat:

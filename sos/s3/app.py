@@ -9,7 +9,8 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Final, Protocol
+from copy import replace
+from typing import Final, Protocol
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed, OutcomeUnknown, Unavailable
 from sos.base.limits import GIB, MIB, STREAMED_BYTES_MAX
@@ -38,11 +39,12 @@ from sos.s3.exchange import XML, Exchange, RawBody, RequestIds, Response
 from sos.s3.handlers.bucket_config import SettingHandlers
 from sos.s3.handlers.post import PostHandlers
 from sos.s3.http.connection import Connection
-from sos.s3.http.head import parse_head, printable
+from sos.s3.http.head import RequestHead, parse_head, printable
 from sos.s3.http.parser import WireError, WireHead, render_head
 from sos.s3.http.proxies import TrustedProxies
 from sos.s3.http.request_body import QUEUE_BYTES_MAX, ClientGone, ClientTimeout, RequestBody
 from sos.s3.http.response import ResponseSender
+from sos.s3.other_apis import MINIO_PREFIX, OtherApi
 from sos.s3.probes import PROBE_PATHS, UNCOUNTED_HEADER, Probes
 from sos.s3.protocol.encryption import customer_key_error
 from sos.s3.protocol.retries import attempt_number
@@ -52,13 +54,10 @@ from sos.s3.routing.addressing import host_bucket, is_for_control, may_name_buck
 from sos.s3.routing.target import Target, parse_target
 from sos.s3.settings import S3Settings
 from sos.s3.tracer import Tracer
-from sos.s3.traffic_counters import TrafficCounters, Transfer
+from sos.s3.traffic_counters import TrafficCounters
 from sos.s3.upload_health import UploadHealth
 from sos.service.encryption.key_requests import CustomerKeyError
 from sos.shared.dates import format_http_date
-
-if TYPE_CHECKING:
-    from sos.s3.other_apis import OtherApi
 
 # An unread body occupies two TLS buffers, which never shrink, and its own queue.
 _TLS_COPIES: Final = 3
@@ -169,16 +168,16 @@ class S3App:
         request_id = self._ids.next()
         context = REQUEST_ID.set(request_id)
         started = time.perf_counter()
-        record = RequestRecord(connection, request_id)
+        record = RequestRecord(connection, request_id, body)
         traffic = self.traffic
-        transfer = Transfer(record, body, connection)
-        traffic.begin(transfer)
-        if not body.complete:
+        if is_arriving := not body.complete:
+            traffic.follow(record)
             self._upload_health.began(record, body)
         try:
             try:
                 response = await (serve or self._serve)(wire, body, record)
-                self._upload_health.succeeded(record, wire)
+                if self._upload_health.has_series:
+                    self._upload_health.succeeded(record, wire)
             except ClientGone:
                 raise
             except Exception as error:  # noqa: BLE001 - even a bug gets an error document
@@ -190,11 +189,13 @@ class S3App:
                 record.audit.note_response(response.headers)
             closes = connection.response_closes()
             head = self._render(response, request_id, closes=closes)
-            transfer.sent_from = connection.written_bytes + len(head)
+            record.sent_from = connection.written_bytes + len(head)
             has_body = wire.method != "HEAD" and status not in _BODYLESS
             if response.stream is not None:
+                traffic.follow(record)
                 await self._send_stream(head, response, connection, has_body=has_body)
             elif response.chunks is not None:
+                traffic.follow(record)
                 await _send_chunks(head, response.chunks, connection, is_chunked=not closes)
             elif has_body:
                 connection.write_soon(head + response.body)
@@ -217,8 +218,9 @@ class S3App:
             connection.abort()
         finally:
             REQUEST_ID.reset(context)
-            traffic.end(transfer)
-            self._upload_health.ended(record)
+            traffic.end(record)
+            if is_arriving:
+                self._upload_health.ended(record)
             if record.waiting_since_s is not None:
                 connection.stop_waiting()
         record.session = None  # the session refers to the record, which would be a cycle
@@ -231,13 +233,7 @@ class S3App:
         waited_s = 0.0 if record.waiting_since_s is None else ended - record.waiting_since_s
         traffic.seconds.observe(seconds - waited_s, record.operation)
         if log.is_enabled("info") or self._tracer.recordings:
-            fields = record.log_fields(
-                wire,
-                status=status,
-                seconds=seconds,
-                received_bytes=body.received_bytes,
-                sent_bytes=transfer.sent_bytes,
-            )
+            fields = record.log_fields(wire, status, seconds)
             if record.audit is not None:
                 for line in record.key_lines(fields):
                     log.info_soon("s3.key.done", line)
@@ -284,7 +280,7 @@ class S3App:
         response = self._error_response(failure, record.resource, record.request_id)
         if wire.method == "HEAD" and failure.status in _STATUSES_WITH_REGION:
             region = ("x-amz-bucket-region", self._settings.region)
-            response = response._replace(headers=[*response.headers, region])
+            response = replace(response, headers=[*response.headers, region])
         return response
 
     def _with_extra_headers(
@@ -296,7 +292,7 @@ class S3App:
             headers += record.cors
         if self._shows_index and record.session and (index := record.session.served_index):
             headers.append(("x-sos-index", str(index)))
-        return response._replace(headers=headers)
+        return replace(response, headers=headers)
 
     async def _serve(self, wire: WireHead, body: RequestBody, record: RequestRecord) -> Response:
         head = record.head = parse_head(wire)
@@ -319,15 +315,10 @@ class S3App:
         ):
             body.is_throttled = True
             await self._check_host(host)
-        if head.path == "/" and (redirect := console_redirect(head, self._settings)) is not None:
-            return redirect
-        for api in self._other_apis:
-            if api.claims(head):
-                record.render_error = api.error_response
-                body.is_throttled = True
-                return await api.answer(head, body, record)
-        if self._dispatch is None and (head.method, head.path) == ("POST", "/"):
-            raise _starting()  # The S3 answer would be a 405, which an STS client does not retry.
+        if head.path == "/" or head.path.startswith(MINIO_PREFIX):
+            answer = await self._serve_other_api(head, body, record)
+            if answer is not None:
+                return answer
         target = parse_target(head, self._settings)
         record.operation = target.label
         record.bucket = target.bucket
@@ -355,7 +346,7 @@ class S3App:
         raw_body: RawBody = body
         if self._settings.minio_compat and lacks_payload_hash(head):
             head, raw_body = await add_payload_hash(head, body)
-        ahead_bytes = self._reserve_tls_memory(body)
+        ahead_bytes = 0 if body.complete else self._reserve_tls_memory(body)
         try:
             verified, caller = await self._authenticator.authenticate(head, target)
             if verified.access_key != ANONYMOUS:
@@ -373,10 +364,26 @@ class S3App:
                 )
             )
         finally:
-            self._tls_memory.release(ahead_bytes)
+            if ahead_bytes:
+                self._tls_memory.release(ahead_bytes)
         if self._folders is not None and target.label == "DeleteBucket":
             await self._folders.scan()
         return response
+
+    async def _serve_other_api(
+        self, head: RequestHead, body: RequestBody, record: RequestRecord
+    ) -> Response | None:
+        """Answer a request for an API that shares the S3 port. Return None for an S3 request."""
+        if head.path == "/" and (redirect := console_redirect(head, self._settings)) is not None:
+            return redirect
+        for api in self._other_apis:
+            if api.claims(head):
+                record.render_error = api.error_response
+                body.is_throttled = True
+                return await api.answer(head, body, record)
+        if self._dispatch is None and (head.method, head.path) == ("POST", "/"):
+            raise _starting()  # The S3 answer would be a 405, which an STS client does not retry.
+        return None
 
     def _holds(self, path: str, record: RequestRecord) -> bool:
         """Whether to hold a request until the gateway serves, instead of answering 503.
@@ -436,19 +443,22 @@ class S3App:
 
     # --- the answer -----------------------------------------------------------------------------
     def _render(self, response: Response, request_id: str, *, closes: bool) -> bytes:
+        if (now_s := self._clock.wall_ms() // 1000) != self._date_s:
+            self._date_s = now_s
+            self._date_text = format_http_date(now_s)
         own_lines = (
             f"x-amz-request-id: {request_id}\r\nx-amz-id-2: {self._ids.host_id(request_id)}\r\n"
-            f"Date: {self._date()}\r\nServer: SOS\r\n"
+            f"Date: {self._date_text}\r\nServer: SOS\r\n"
         )
-        status, headers, body, _, length, chunks = response
-        if chunks is not None:
+        length = response.content_length
+        if response.chunks is not None:
             # Closing the connection also ends a body, and HTTP/1.0 has no other way.
             own_lines += "" if closes else "Transfer-Encoding: chunked\r\n"
-        elif status not in _BODYLESS:
-            own_lines += f"Content-Length: {len(body) if length is None else length}\r\n"
+        elif response.status not in _BODYLESS:
+            own_lines += f"Content-Length: {len(response.body) if length is None else length}\r\n"
         if closes:
             own_lines += "Connection: close\r\n"
-        return render_head(status, headers, own_lines)
+        return render_head(response.status, response.headers, own_lines)
 
     async def _send_stream(
         self, head: bytes, response: Response, connection: Connection, *, has_body: bool
@@ -464,13 +474,6 @@ class S3App:
                 await self._sender.send(stream, length, connection)
         finally:
             await stream.aclose()
-
-    def _date(self) -> str:
-        now_s = self._clock.wall_ms() // 1000
-        if now_s != self._date_s:
-            self._date_s = now_s
-            self._date_text = format_http_date(now_s)
-        return self._date_text
 
 
 async def _send_chunks(

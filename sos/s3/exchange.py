@@ -3,7 +3,9 @@
 import base64
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Protocol
+
+from msgspec import Struct
 
 from sos.base.timing.clock import IdSource
 
@@ -78,8 +80,8 @@ class Exchange:
         return self.client.audit
 
 
-class Response(NamedTuple):
-    """The response of a handler. It is a named tuple because those are cheap to create.
+class Response(Struct, frozen=True):
+    """The response of a handler.
 
     ``content_length`` is required with a ``stream``. For HEAD it is the length that GET would send.
     ``chunks`` is a body of unknown length, whose non-empty chunks are sent as they are yielded.

@@ -17,6 +17,7 @@ from sos.s3.exchange import Response
 from sos.s3.http.connection import Connection
 from sos.s3.http.head import RequestHead
 from sos.s3.http.parser import WireHead
+from sos.s3.http.request_body import RequestBody
 from sos.service.catalog_access.session import CatalogSession
 
 _PATH_CHARS_MAX: Final = 1200  # a bucket and a key fit; a request line may have 16 KiB
@@ -43,6 +44,7 @@ class RequestRecord:
         "_connection",
         "address",
         "audit",
+        "body",
         "bucket",
         "cors",
         "error_code",
@@ -55,12 +57,14 @@ class RequestRecord:
         "request_id",
         "resource",
         "scheme",
+        "sent_from",
         "session",
         "tls_version",
         "waiting_since_s",
     )
 
-    def __init__(self, connection: Connection, request_id: str) -> None:
+    def __init__(self, connection: Connection, request_id: str, body: RequestBody) -> None:
+        self.body = body
         self.request_id = request_id
         self._connection = connection
         self._caller: Caller | None = None
@@ -79,6 +83,11 @@ class RequestRecord:
         self.waiting_since_s: float | None = None  # by ``time.perf_counter``
         self.operation = "None"
         self.resource = self.bucket = self.key = self.error_code = ""
+        self.sent_from: int | None = None  # The offset of the response's body in the connection.
+
+    @property
+    def sent_bytes(self) -> int:
+        return 0 if self.sent_from is None else self._connection.written_bytes - self.sent_from
 
     def note_authenticated(self) -> None:
         self._connection.note_authenticated()
@@ -94,9 +103,7 @@ class RequestRecord:
     def note_caller(self, caller: Caller) -> None:
         self._caller = caller
 
-    def log_fields(
-        self, wire: WireHead, *, status: int, seconds: float, received_bytes: int, sent_bytes: int
-    ) -> Fields:
+    def log_fields(self, wire: WireHead, status: int, seconds: float) -> Fields:
         """Return the fields. Only a key whose signature was verified appears as ``access_key``."""
         fields: Fields = {
             "request_id": self.request_id,
@@ -109,8 +116,8 @@ class RequestRecord:
             "client": self.address,
             "bucket": self.bucket[:_TEXT_CHARS_MAX],
             "key": self.key,
-            "bytes_received": received_bytes,
-            "bytes_sent": sent_bytes,
+            "bytes_received": self.body.received_bytes,
+            "bytes_sent": self.sent_bytes,
             "error_code": self.error_code,
             "user_agent": wire.headers.get("user-agent", "")[:_TEXT_CHARS_MAX],
         }

@@ -4,34 +4,9 @@ from typing import Final
 
 from sos.base.reporting.metrics import Metrics
 from sos.base.reporting.traffic import NO_TRAFFIC, Traffic
-from sos.s3.http.connection import Connection
-from sos.s3.http.request_body import RequestBody
 from sos.s3.request_log import RequestRecord
 
-
-class Transfer:
-    """The bodies of one request and its response, and how much of each has been counted."""
-
-    __slots__ = (
-        "_connection",
-        "body",
-        "received_counted_bytes",
-        "record",
-        "sent_counted_bytes",
-        "sent_from",
-    )
-
-    def __init__(self, record: RequestRecord, body: RequestBody, connection: Connection) -> None:
-        self.record = record
-        self.body = body
-        self._connection = connection
-        self.sent_from: int | None = None  # The offset of the response's body in the connection.
-        self.received_counted_bytes = 0
-        self.sent_counted_bytes = 0
-
-    @property
-    def sent_bytes(self) -> int:
-        return 0 if self.sent_from is None else self._connection.written_bytes - self.sent_from
+_NOTHING: Final = (0, 0)
 
 
 class TrafficCounters:
@@ -50,33 +25,36 @@ class TrafficCounters:
         self.sent_bytes: Final = metrics.counter(
             "sos_s3_sent_bytes", "Bytes in the bodies of S3 responses"
         )
-        self._transfers: set[Transfer] = set()
+        # For each request that is followed, the received and sent bytes that are already counted.
+        self._counted: dict[RequestRecord, tuple[int, int]] = {}
         self._taken = NO_TRAFFIC
 
-    def begin(self, transfer: Transfer) -> None:
-        """Count the bytes of ``transfer`` as they move and not only when it ends."""
-        self._transfers.add(transfer)
+    def follow(self, record: RequestRecord) -> None:
+        """Count the bytes of a long transfer as they move. The caller must call ``end``."""
+        self._counted.setdefault(record, _NOTHING)
 
-    def end(self, transfer: Transfer) -> None:
-        self._transfers.remove(transfer)
-        self._count_bytes(transfer)
+    def end(self, record: RequestRecord) -> None:
+        """Count the remaining bytes of any request."""
+        self._count_bytes(record, self._counted.pop(record, _NOTHING))
 
-    def _count_bytes(self, transfer: Transfer) -> None:
-        if transfer.record.is_probe:
-            return
-        received_bytes = transfer.body.received_bytes
-        self.received_bytes.add(received_bytes - transfer.received_counted_bytes)
-        transfer.received_counted_bytes = received_bytes
-        sent_bytes = transfer.sent_bytes
-        self.sent_bytes.add(sent_bytes - transfer.sent_counted_bytes)
-        transfer.sent_counted_bytes = sent_bytes
+    def _count_bytes(self, record: RequestRecord, counted: tuple[int, int]) -> tuple[int, int]:
+        """Count the bytes beyond ``counted``, and return the request's totals."""
+        if record.is_probe:
+            return counted
+        received_bytes = record.body.received_bytes
+        if received_bytes > counted[0]:
+            self.received_bytes.add(received_bytes - counted[0])
+        sent_bytes = record.sent_bytes
+        if sent_bytes > counted[1]:
+            self.sent_bytes.add(sent_bytes - counted[1])
+        return received_bytes, sent_bytes
 
     def take_increase(self) -> Traffic:
         """Return the traffic since the last call."""
-        if not self._transfers and self.requests.total() == self._taken.requests:
+        if not self._counted and self.requests.total() == self._taken.requests:
             return NO_TRAFFIC
-        for transfer in self._transfers:
-            self._count_bytes(transfer)
+        for record, counted in self._counted.items():
+            self._counted[record] = self._count_bytes(record, counted)
         total = Traffic(
             requests=int(self.requests.total()),
             errors=int(self.requests.total(lambda labels: labels[1].startswith("5"))),

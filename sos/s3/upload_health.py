@@ -54,6 +54,7 @@ class UploadHealth:
         """``gateway`` is the number to report, if the node has several gateways."""
         self._clock = clock
         self._gateway = gateway
+        self.has_series = False  # While this is False, ``succeeded`` has no effect.
         self._of_all: _Series | None = None
         self._of_blobs: _Series | None = None
         self._reason = ""
@@ -70,10 +71,11 @@ class UploadHealth:
 
     def succeeded(self, record: RequestRecord, wire: WireHead) -> None:
         """Note the success of any request."""
-        if (self._of_all or self._of_blobs) and record.operation in _UPLOADS:
+        if record.operation in _UPLOADS:
             self._of_all = None
             if _needs_blob(wire):
                 self._of_blobs = None
+            self.has_series = self._of_blobs is not None
 
     def failed(
         self, record: RequestRecord, wire: WireHead, answer: S3Error, cause: Exception
@@ -105,7 +107,7 @@ class UploadHealth:
 
     async def check(self, try_upload: Callable[[], Awaitable[None]]) -> None:
         """Decide whether an open series continues, when no client's upload shows it."""
-        if not (self._of_all or self._of_blobs) or self._is_receiving_long_upload():
+        if not self.has_series or self._is_receiving_long_upload():
             self._end_series()
         elif self._is_quiet():
             try:
@@ -135,12 +137,14 @@ class UploadHealth:
 
     def _end_series(self) -> None:
         self._of_all = self._of_blobs = None
+        self.has_series = False
         self._has_refused.clear()
 
     def _count(self, answer: S3Error, cause: Exception, *, needs_blob: bool) -> None:
         if answer.status not in _FAILURES:
             return
         now = self._clock.monotonic()
+        self.has_series = True
         self._of_all = self._of_all or _Series(now)
         if needs_blob:
             self._of_blobs = self._of_blobs or _Series(now)

@@ -91,7 +91,7 @@ class MinioAdminApi:
         however, its PUT to the path of a call counts as that call, and its GET without parameters
         reads the bucket.
         """
-        if not head.path.startswith("/minio/") or not (prefix := _PATH.match(head.path)):
+        if not (prefix := _PATH.match(head.path)):
             return False
         if host_bucket(head.headers.get("host", ""), self._settings.domains):
             return False

@@ -24,7 +24,7 @@ from sos.s3.auth.sigv4 import (
     Verified,
     check_skew,
     has_sigv4_query,
-    header_timestamp,
+    header_time,
     parse_payload,
     without_chunk_signatures,
 )
@@ -164,7 +164,7 @@ def _parse_header(head: RequestHead, now_ms: int) -> tuple[str, str, list[str]]:
             printable(header),
             message="AWS authorization header is invalid. Expected AwsAccessKeyId:signature",
         )
-    check_skew(header_timestamp(head), now_ms)
+    check_skew(*header_time(head), now_ms)
     dates = [head.headers.get("date", "")]
     if dates[0] and head.headers.get("x-amz-date"):
         dates.insert(0, "")  # The user guide leaves the line empty; botocore fills it.

@@ -137,6 +137,7 @@ class Claim(Struct, frozen=True):
 
 # Whoever holds a signed request must not be able to direct it at a snapshot.
 TIGRIS_SELECTORS: Final = ("x-tigris-snapshot", "x-tigris-fork-")
+_MUST_BE_SIGNED: Final = ("x-amz-", *TIGRIS_SELECTORS)
 
 
 class Verified(Struct, frozen=True):
@@ -244,7 +245,7 @@ def _parse_header(
         credential, signature = _parse_credential(header, service)
     if credential.region != region and credential.region not in other_regions:
         raise AuthorizationHeaderMalformed(region, message=wrong_region(credential.region, region))
-    timestamp = header_timestamp(head)
+    timestamp, sent_s = header_time(head)
     date = credential.date
     if timestamp[:8] != date:
         raise AuthorizationHeaderMalformed(
@@ -253,7 +254,7 @@ def _parse_header(
                 f' "{timestamp[:8]}".'
             )
         )
-    check_skew(timestamp, now_ms)
+    check_skew(timestamp, sent_s, now_ms)
     return Claim(
         credential.access_key,
         date,
@@ -432,21 +433,19 @@ def _session_token(head: RequestHead) -> str:
     return head.headers.get("x-amz-security-token") or head.params.get("X-Amz-Security-Token", "")
 
 
-def header_timestamp(head: RequestHead) -> str:
-    """Return ``x-amz-date``, or else ``Date``, in SigV4's format. Raises: AccessDenied."""
+def header_time(head: RequestHead) -> tuple[str, int]:
+    """Return ``x-amz-date`` or ``Date``, in SigV4's format and in seconds. Raises: AccessDenied."""
     text = head.headers.get("x-amz-date") or head.headers.get("date", "")
-    if parse_amz_date(text) is not None:
-        return text
+    if (seconds := parse_amz_date(text)) is not None:
+        return text, seconds
     seconds = parse_request_date(text)
     if seconds is None or seconds < 0:
         raise AccessDenied(message="AWS authentication requires a valid Date or x-amz-date header")
-    return format_amz_date(seconds)
+    return format_amz_date(seconds), seconds
 
 
-def check_skew(timestamp: str, now_ms: int) -> None:
-    """Raise RequestTimeTooSkewed if the result of ``header_timestamp`` is far from now."""
-    sent_s = parse_amz_date(timestamp)
-    assert sent_s is not None, "the timestamp was parsed before"
+def check_skew(timestamp: str, sent_s: int, now_ms: int) -> None:
+    """Raise RequestTimeTooSkewed if the result of ``header_time`` is far from now."""
     if abs(now_ms - sent_s * 1000) > CLOCK_SKEW_S_MAX * 1000:
         skew_ms = str(int(CLOCK_SKEW_S_MAX * 1000))
         raise RequestTimeTooSkewed(timestamp, format_iso(now_ms // 1000), skew_ms)
@@ -529,26 +528,29 @@ def verify(
     _check_all_signed(claim, head)
     signing_key = keys.derive(secret_key, claim.date, claim.region, claim.service)
     provided = claim.signature.encode("utf-8", "replace")
-    for canonical in _candidates(claim, head, minio_compat=minio_compat):
-        to_sign = string_to_sign(claim, canonical)
-        if hmac.compare_digest(signing_key.sign(to_sign).encode(), provided):
-            return Verified(
-                claim.access_key,
-                claim.presigned,
-                claim.payload,
-                claim.signature,
-                claim.timestamp,
-                claim.scope,
-                signing_key,
-            )
-    raise _mismatch(claim, head, minio_compat=minio_compat)
+    canonical = canonical_request(head, claim.signed_headers, claim.payload.text)
+    others: Iterator[bytes] | None = None
+    while not hmac.compare_digest(
+        signing_key.sign(string_to_sign(claim, canonical)).encode(), provided
+    ):
+        others = others or _other_candidates(claim, head, minio_compat=minio_compat)
+        if not (canonical := next(others, b"")):
+            raise _mismatch(claim, head, minio_compat=minio_compat)
+    return Verified(
+        claim.access_key,
+        claim.presigned,
+        claim.payload,
+        claim.signature,
+        claim.timestamp,
+        claim.scope,
+        signing_key,
+    )
 
 
-def _candidates(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Iterator[bytes]:
-    """The canonical requests that the client may have signed, the request as received first."""
+def _other_candidates(claim: Claim, head: RequestHead, *, minio_compat: bool) -> Iterator[bytes]:
+    """The canonical requests that the client may have signed, besides the request as received."""
     signed = claim.signed_headers
     payload = claim.payload.text
-    yield canonical_request(head, signed, payload)  # nearly always the signed one, and cheap
     yield from islice(canonical_requests(head, signed, payload), 1, None)
     for restored in with_removed_headers(head, signed, minio_compat=minio_compat):
         yield from canonical_requests(restored, signed, payload)
@@ -598,7 +600,7 @@ def _check_all_signed(claim: Claim, head: RequestHead) -> None:
     ``x-amz-content-sha256`` may be unsigned: the canonical request has a line for the payload.
     """
     unsigned = head.headers.keys() - claim.signed_headers
-    loose = [name for name in unsigned if name.startswith(("x-amz-", *TIGRIS_SELECTORS))]
+    loose = [name for name in unsigned if name.startswith(_MUST_BE_SIGNED)]
     if "host" in claim.signed_headers and (not loose or loose == ["x-amz-content-sha256"]):
         return
     names = [name for name in head.headers if name in loose and name != "x-amz-content-sha256"]

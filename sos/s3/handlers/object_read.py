@@ -234,7 +234,7 @@ def plan_read(
         etag=etag,
         modified_ms=record.modified_ms,
         size_bytes=record.size_bytes,
-        now_ms=clock.wall_ms(),
+        wall_ms=clock.wall_ms,
         part_count=record.part_count,
         span=None if span is None else (span.start, span.stop),
     )

@@ -94,12 +94,14 @@ class ObjectWriteHandlers:
         if operation.expected_owner is not None:
             await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         invocation = invocation_if(exchange, is_conditional=operation.condition is not ALWAYS)
-        encryption = await self._defaults.for_write(
-            exchange.session,
-            operation.bucket,
-            operation.encryption,
-            has_bucket_key=operation.has_bucket_key,
-        )
+        encryption = operation.encryption
+        if encryption is not None or self._defaults.may_exist():
+            encryption = await self._defaults.for_write(
+                exchange.session,
+                operation.bucket,
+                encryption,
+                has_bucket_key=operation.has_bucket_key,
+            )
         # The session authorizes the request before the body is read, and sees the same default.
         rejection = await self._objects.check_write(
             exchange.session, target, operation.condition, operation.body.size_bytes, invocation

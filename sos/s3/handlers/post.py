@@ -174,7 +174,7 @@ class PostHandlers:
             assert isinstance(result, Stored)
             response = self._response(head, client, fields, bucket, name, result)
             reported = self._cluster.encryption_headers(result, encryption)
-            return response._replace(headers=[*response.headers, *reported])
+            return replace(response, headers=[*response.headers, *reported])
 
         return store
 

@@ -500,7 +500,11 @@ class Connection(asyncio.Protocol):
     def _head_end(self) -> int:
         """Return the offset of the CRLF CRLF that ends the next head, or -1."""
         pending = self._pending
-        if not self._scanned and (blank := _BLANK_LINES.match(pending)):
+        if (
+            not self._scanned
+            and pending.startswith(b"\r")
+            and (blank := _BLANK_LINES.match(pending))
+        ):
             del pending[: blank.end()]
         end = pending.find(b"\r\n\r\n", self._scanned)
         self._scanned = end if end >= 0 else max(len(pending) - 3, 0)

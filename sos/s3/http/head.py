@@ -51,7 +51,7 @@ _CRCS_OF_NOTHING: Final = {"crc32": "AAAAAA==", "crc32c": "AAAAAA==", "crc64nvme
 
 
 class RequestHead(Struct, frozen=True):
-    """The request line and the headers. It is a named tuple because every request creates one.
+    """The request line and the headers.
 
     ``path`` and ``raw_query`` are as sent, with surrogates for bytes that are not UTF-8. ``query``
     holds every percent-decoded pair, and ``params`` holds the first value of each name. ``headers``

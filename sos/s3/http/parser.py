@@ -94,10 +94,6 @@ class WireHead(Struct, frozen=True):
     keep_alive: bool  # always False for HTTP/1.0
     expects_continue: bool
 
-    @property
-    def has_body(self) -> bool:
-        return self.chunked or bool(self.content_length)
-
 
 def parse_head(head: bytes) -> WireHead:
     """Parse a head without its final blank line.

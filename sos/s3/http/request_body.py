@@ -79,7 +79,7 @@ class RequestBody:
         self._connection = connection
         self._decoder = TransferDecoder() if head.chunked else None
         self._remaining = head.content_length or 0
-        self.complete = not head.has_body  # all bytes were received
+        self.complete = not (head.chunked or head.content_length)  # all bytes were received
         self.received_bytes = 0
         self.is_throttled = False  # if set, the socket is read only while a reader is waiting
         # An empty body needs its 100 Continue too. After a final response without one, botocore

@@ -22,7 +22,7 @@ _DIGITS: Final = re.compile(r"\d{1,19}", re.ASCII)
 
 
 class BodyPlan(Struct, frozen=True):
-    """How to read a request body. It is a named tuple because every upload creates one.
+    """How to read a request body.
 
     ``size_bytes`` is the decoded size, or None if it was not announced (superset mode only).
     ``bytes_max`` is enforced while reading. ``is_chunked`` means aws-chunked framing.

@@ -92,7 +92,7 @@ _BY_HEADER: Final = {f"{HEADER_PREFIX}{algorithm.value}": algorithm for algorith
 
 
 class DigestPlan(Struct, frozen=True):
-    """The digests that the client declared. It is a named tuple because every upload creates one.
+    """The digests that the client declared.
 
     None means that a digest was not declared. The checksum for ``algorithm`` is always computed and
     stored. ``trailer`` is the header name from ``x-amz-trailer``, whose value follows the body.

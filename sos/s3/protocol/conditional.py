@@ -10,7 +10,7 @@ and a list of ranges are all ignored.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -199,7 +199,7 @@ def evaluate_read(
     etag: str,
     modified_ms: int,
     size_bytes: int,
-    now_ms: int,
+    wall_ms: Callable[[], int],
     part_count: int = 0,
     span: tuple[int, int] | None = None,
 ) -> Full | Partial | NotModified:
@@ -222,7 +222,7 @@ def evaluate_read(
     else:
         since = conditions.if_modified_since_s
         # A date in the future is ignored as invalid.
-        if since is not None and since <= now_ms // 1000 and modified_s <= since:
+        if since is not None and modified_s <= since <= wall_ms() // 1000:
             return NOT_MODIFIED
     if conditions.part_number is not None:
         if part_count:

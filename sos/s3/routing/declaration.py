@@ -63,7 +63,8 @@ class Request(Struct, frozen=True):
     payload: Payload
     settings: S3Settings
     expected_owner: str | None
-    is_conditional: bool  # the request has an If-* header
+    # False if no header can be a condition, an ACL, a lock, tags, encryption or another option.
+    has_options: bool
     is_secure: bool = False  # the request may carry a customer key
     query: Sequence[tuple[str, str]] = ()  # ``params`` with every value of a repeated name
 

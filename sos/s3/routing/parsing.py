@@ -86,7 +86,9 @@ def parse_operation(
     """
     if presigned:
         head = with_query_headers(head)
-    _, declaration, _, bucket, key, selector = target
+    declaration = target.declaration
+    bucket = target.bucket
+    selector = target.selector
     if declaration is None:
         if target.resource is Resource.CONTROL and not selector:
             raise FeatureNotImplemented(
@@ -111,20 +113,20 @@ def parse_operation(
         if not is_bucket_name(bucket):
             raise declaration.invalid_name_error(bucket)
         bucket = alias_of(bucket, ops.parse_snapshot_name("version", headers[ops.TIGRIS_VERSION]))
-    is_conditional = refuse_headers(headers, accepted)
+    has_options = refuse_headers(headers, accepted)
     owner = headers.get("x-amz-expected-bucket-owner")
     assert declaration.parse is not None, "the handler of a form parses it"
     operation: Operation = declaration.parse(
         Request(
             bucket,
-            key,
+            target.key,
             selector,
             headers,
             head.params,
             payload,
             settings,
             owner,
-            is_conditional,
+            has_options,
             is_https or settings.superset,
             head.query,
         )

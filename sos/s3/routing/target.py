@@ -13,7 +13,10 @@
 - In a presigned URL, ``x-amz-*`` parameters act as headers.
 """
 
-from typing import Any, Final, NamedTuple
+from copy import replace
+from typing import Any, Final
+
+from msgspec import Struct
 
 from sos.base.limits import KEY_BYTES_MAX
 from sos.s3.errors import (
@@ -36,8 +39,8 @@ PREFLIGHT: Final = "Preflight"  # a CORS preflight, which is answered without au
 UNSUPPORTED: Final = "Unsupported"  # answered with 501 after authentication
 
 
-class Target(NamedTuple):
-    """The result of routing. It is a named tuple because every request creates one.
+class Target(Struct, frozen=True):
+    """The result of routing.
 
     ``bucket`` and ``key`` are decoded. They and ``selector`` are empty if the request has none.
     """
@@ -166,7 +169,7 @@ def _unless_unknown_selector(
         return target
     unknown = unknown_selector(head, selector, has_key=has_key, own=target.declaration.parameters)
     if unknown:
-        return target._replace(label=UNSUPPORTED, declaration=None, selector=unknown)
+        return replace(target, label=UNSUPPORTED, declaration=None, selector=unknown)
     return target
 
 

@@ -9,7 +9,17 @@ from typing import Final
 
 from sos.s3.errors import FeatureNotImplemented
 from sos.s3.http.head import PLAIN_NAMES
+from sos.s3.protocol.metadata import META_PREFIX
 
+# SDKs describe a body with these by default. Parsers must read them whatever ``has_options`` says.
+CONTENT_NAMES: Final = frozenset(
+    {
+        *("content-encoding", "content-md5", "range", "transfer-encoding", "x-amz-checksum-mode"),
+        *("x-amz-checksum-crc32", "x-amz-checksum-crc32c", "x-amz-checksum-crc64nvme"),
+        *("x-amz-decoded-content-length", "x-amz-sdk-checksum-algorithm", "x-amz-trailer"),
+    }
+)
+_NO_OPTIONS: Final = PLAIN_NAMES | CONTENT_NAMES
 _REFUSED: Final = frozenset({"x-amz-write-offset-bytes", "x-amz-mfa", "x-amz-bucket-namespace"})
 # With this value, a refused header asks for what SOS does anyway.
 _DEFAULTS: Final = {"x-amz-bucket-namespace": "global", "x-amz-object-lock-event-hold": "OFF"}
@@ -38,16 +48,20 @@ _AUTO_EXTRACT: Final = "x-amz-meta-snowball-auto-extract"
 
 
 def refuse_headers(headers: Mapping[str, str], accepted: frozenset[str]) -> bool:
-    """Refuse unsupported headers, and return whether the request has an ``If-*`` header.
+    """Refuse unsupported headers, and return whether any header may be an option.
 
-    ``accepted`` lists the headers that the operation's parser handles. Raises: NotImplemented.
+    Options are the ``If-*``, ``x-amz-*`` and ``x-sos-*`` headers, except for user metadata and
+    ``CONTENT_NAMES``. ``accepted`` lists the headers that the operation's parser handles.
+
+    Raises: NotImplemented.
     """
-    is_conditional = False
-    if PLAIN_NAMES.issuperset(headers):
+    if _NO_OPTIONS.issuperset(headers):
         return False
+    has_options = False
     for name in headers:
-        if name in PLAIN_NAMES:
+        if name in _NO_OPTIONS or name.startswith(META_PREFIX):
             continue
+        has_options = has_options or name.startswith(("if-", "x-amz-", "x-sos-"))
         if name.startswith("x-amz-"):
             if _DEFAULTS.get(name) == headers[name]:
                 continue
@@ -56,7 +70,6 @@ def refuse_headers(headers: Mapping[str, str], accepted: frozenset[str]) -> bool
         elif name.startswith("if-"):
             if name not in accepted:
                 raise FeatureNotImplemented(name)
-            is_conditional = True
         elif name.startswith("x-tigris-"):
             if name not in _HARMLESS_TIGRIS and name not in accepted:
                 raise FeatureNotImplemented(name)
@@ -66,7 +79,7 @@ def refuse_headers(headers: Mapping[str, str], accepted: frozenset[str]) -> bool
             and headers[name].lower() not in ("", "false")
         ):
             raise FeatureNotImplemented(name)
-    return is_conditional
+    return has_options
 
 
 def refuse_auto_extract(headers: Mapping[str, str]) -> None:

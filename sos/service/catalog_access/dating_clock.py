@@ -17,9 +17,7 @@ class DatingClock:
         """``trusted_offset_ms`` returns the trusted time minus the monotonic clock, if known."""
         self._clock = clock
         self._trusted_offset_ms = trusted_offset_ms
-
-    def monotonic(self) -> float:
-        return self._clock.monotonic()
+        self.monotonic = clock.monotonic
 
     def wall_ms(self) -> int:
         wall_ms = self._clock.wall_ms()

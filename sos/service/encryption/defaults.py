@@ -31,6 +31,10 @@ class EncryptionDefaults:
         self._lease_until = 0.0
         self._has_master_key = False
 
+    def may_exist(self) -> bool:
+        """Return False while the cluster is known to have no master key, and so no default."""
+        return self._has_master_key or self._clock.monotonic() >= self._lease_until
+
     async def for_write(
         self,
         session: CatalogSession,
@@ -53,10 +57,10 @@ class EncryptionDefaults:
 
         A cluster without a master key has no default, so its writes pass no barrier.
         """
+        if not self.may_exist():
+            return None
         now = self._clock.monotonic()
         if not self._has_master_key:
-            if now < self._lease_until:
-                return None
             if session.peek(lambda view: view.get(MASTER_KEYS, None)) is None:
                 self._lease_until = now + DEFAULT_LEASE_S
                 return None

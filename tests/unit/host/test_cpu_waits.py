@@ -150,6 +150,57 @@ def test_hung_call_is_found_although_every_wake_up_is_a_second_late(monkeypatch)
     assert waits.cpu.is_short
 
 
+class Queued(CpuWaits):
+    """The test decides when the thread waits on a run queue. Readings of that are counted."""
+
+    def __init__(self, clock):
+        super().__init__(clock)
+        self.clock = clock
+        self.waited_s = 0.0
+        self.readings = 0
+
+    def wait(self, seconds):
+        self.clock.advance(seconds)
+        self.waited_s += seconds
+
+    def thread_waited_s(self):
+        self.readings += 1
+        return self.waited_s
+
+
+@pytest.mark.parametrize(("sync_s", "readings"), [(0.0001, 1), (0.002, 2), (3.0, 2)])
+def test_sync_within_a_measured_step_shares_its_readings(sync_s, readings):
+    clock = ManualClock()
+    waits = DiskWaits(clock, cpu=(cpu := Queued(clock)))
+
+    def sync():
+        clock.advance(sync_s)
+        return waits.unfinished_s()
+
+    (unfinished_s, inner_s), outer_s = waits.measure(lambda: waits.measure(sync))
+
+    assert [unfinished_s, inner_s, outer_s, waits.finished_s()] == pytest.approx([sync_s] * 4)
+    assert (cpu.readings, waits.unfinished_s()) == (readings, 0)
+
+
+@pytest.mark.parametrize("before_s", [0.0, 0.0004, 0.1])
+@pytest.mark.parametrize("during_s", [0.0, 0.0004, 0.1])
+def test_wait_for_a_cpu_neither_shortens_a_sync_nor_adds_a_millisecond(before_s, during_s):
+    clock = ManualClock()
+    waits = DiskWaits(clock, cpu=(cpu := Queued(clock)))
+
+    def sync():
+        clock.advance(0.002)
+        cpu.wait(during_s)
+
+    def step():
+        cpu.wait(before_s)
+        return waits.measure(sync)[1]
+
+    for took_s in waits.measure(step):
+        assert 0.002 - 1e-9 <= took_s < 0.003
+
+
 class BusyJustNow(CpuWaits):
     """The witness has been punctual, except that its last wake-up waited 6 ms for the lock."""
 

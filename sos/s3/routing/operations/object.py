@@ -97,15 +97,19 @@ class ReadOperation(ObjectOperation, frozen=True, kw_only=True):
         if params:
             overrides = _parse_overrides(params)
             version_id = parse_version_id(params)
+        conditions = parse_read_conditions(headers, params)
+        customer_key = None
+        if request.has_options:
+            customer_key = parse_read_key(headers, is_secure=request.is_secure)
         return cls(
             bucket=request.bucket,
             expected_owner=request.expected_owner,
             key=request.key,
-            conditions=parse_read_conditions(headers, params),
+            conditions=conditions,
             overrides=overrides,
             shows_checksum=headers.get("x-amz-checksum-mode", "").upper() == "ENABLED",
             version_id=version_id,
-            customer_key=parse_read_key(headers, is_secure=request.is_secure),
+            customer_key=customer_key,
         )
 
 
@@ -213,24 +217,30 @@ def _parse_put(request: Request) -> PutObject:
     acl, condition = _parse_destination(request)
     if request.settings.minio_compat:
         refuse_auto_extract(headers)
-    stored = parse_stored_headers(headers, minio_compat=request.settings.minio_compat)
-    body = plan_object(headers, request.payload, request.settings)
+    put = PutObject(
+        bucket=request.bucket,
+        expected_owner=request.expected_owner,
+        key=request.key,
+        headers=parse_stored_headers(headers, minio_compat=request.settings.minio_compat),
+        condition=condition,
+        body=plan_object(headers, request.payload, request.settings),
+        acl=acl,
+    )
+    return _with_put_options(put, request) if request.has_options else put
+
+
+def _with_put_options(put: PutObject, request: Request) -> PutObject:
+    headers = request.headers
     lock = parse_lock_headers(headers)
-    if lock is not None and not body.digests.has_digest:
+    if lock is not None and not put.body.digests.has_digest:
         raise InvalidRequest(
             message="Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object"
             " requests with Object Lock parameters"
         )
-    return PutObject(
-        bucket=request.bucket,
-        expected_owner=request.expected_owner,
-        key=request.key,
-        headers=stored,
-        condition=condition,
-        body=body,
-        tags=parse_tags(headers),
-        acl=acl,
+    return replace(
+        put,
         lock=lock,
+        tags=parse_tags(headers),
         encryption=parse_encryption(headers, is_secure=request.is_secure),
         has_bucket_key=parse_bucket_key(headers),
     )
@@ -241,9 +251,9 @@ def _parse_destination(request: Request) -> tuple[str, WriteCondition]:
     headers = request.headers
     if request.params:
         _refuse_put_parameters(request.params)
+    if not request.has_options:
+        return "", ALWAYS
     acl = parse_new_object_acl(headers)
-    if not request.is_conditional:
-        return acl, ALWAYS
     return acl, parse_write_condition(headers, is_delete=False, superset=request.settings.superset)
 
 
@@ -420,18 +430,21 @@ def _parse_if_deleted(request: Request) -> bool:
 
 
 def _parse_delete(request: Request) -> DeleteObject:
-    headers = request.headers
-    superset = request.settings.superset
-    condition = parse_write_condition(headers, is_delete=True, superset=superset)
-    if _parse_if_deleted(request):
-        condition = replace(condition, if_none_match_any=True)
+    condition = ALWAYS
+    bypasses = False
+    if request.has_options:
+        superset = request.settings.superset
+        condition = parse_write_condition(request.headers, is_delete=True, superset=superset)
+        if _parse_if_deleted(request):
+            condition = replace(condition, if_none_match_any=True)
+        bypasses = parse_bypass(request.headers)
     return DeleteObject(
         bucket=request.bucket,
         expected_owner=request.expected_owner,
         key=request.key,
         condition=condition,
         version_id=parse_version_id(request.params),
-        bypasses=parse_bypass(headers),
+        bypasses=bypasses,
     )
 
 

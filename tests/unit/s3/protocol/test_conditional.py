@@ -32,7 +32,7 @@ def read(
         etag=ETAG,
         modified_ms=MODIFIED_S * 1000 + 999,
         size_bytes=size_bytes,
-        now_ms=(MODIFIED_S + 100) * 1000,
+        wall_ms=lambda: (MODIFIED_S + 100) * 1000,
     )
 
 

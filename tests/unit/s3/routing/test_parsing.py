@@ -30,6 +30,8 @@ from sos.s3.routing.operations import (
     ListObjectVersions,
     PutObject,
 )
+from sos.s3.routing.registry import DECLARATIONS
+from sos.s3.routing.unsupported_headers import refuse_headers
 from sos.s3.settings import S3Settings
 from tests.support.s3.requests import find_operation, refusal
 
@@ -49,6 +51,14 @@ def copy(source: str = "/src/key", headers: dict[str, str] | None = None) -> Cop
     operation = find_operation("PUT", "/buk/k", {"x-amz-copy-source": source} | (headers or {}))
     assert isinstance(operation, CopyObject)
     return operation
+
+
+def test_every_declared_header_of_an_object_operation_reaches_its_parser() -> None:
+    """These parsers skip the options of a request that ``refuse_headers`` finds to have none."""
+    for declaration in DECLARATIONS:
+        if declaration.operation in (PutObject, CopyObject, GetObject, HeadObject, DeleteObject):
+            for name in (*declaration.headers, "x-amz-acl", "x-sos-if-deleted"):
+                assert refuse_headers({name: "true"}, declaration.headers), name
 
 
 # --- PutObject ------------------------------------------------------------------------------------
