@@ -168,7 +168,15 @@ class S3App:
         request_id = self._ids.next()
         context = REQUEST_ID.set(request_id)
         started = time.perf_counter()
-        record = RequestRecord(connection, request_id, body)
+        record = RequestRecord(
+            request_id,
+            body,
+            connection,
+            connection.address,
+            connection.scheme,
+            connection.tls_version,
+            connection.is_private,
+        )
         traffic = self.traffic
         if is_arriving := not body.complete:
             traffic.follow(record)

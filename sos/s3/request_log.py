@@ -10,6 +10,8 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from msgspec import Struct
+
 from sos.s3.audit import ChangeAudit, Fields
 from sos.s3.auth.caller import Caller
 from sos.s3.errors import S3Error
@@ -31,66 +33,47 @@ _SCOPE_PARTS: Final = 4  # date, region, service, "aws4_request"
 _FIELDS_OF_EACH_KEY: Final = ("request_id", "access_key", "client", "bucket")
 
 
-class RequestRecord:
+class RequestRecord(Struct, eq=False):
     """What is known about one request so far. Handlers see it as a ``sos.s3.client.Client``.
 
     The client belongs to the request and not to the connection, because a proxy sends the requests
     of many clients over one connection.
     """
 
-    __slots__ = (
-        "_caller",
-        "_claimed_access_key",
-        "_connection",
-        "address",
-        "audit",
-        "body",
-        "bucket",
-        "cors",
-        "error_code",
-        "head",
-        "is_private",
-        "is_probe",
-        "key",
-        "operation",
-        "render_error",
-        "request_id",
-        "resource",
-        "scheme",
-        "sent_from",
-        "session",
-        "tls_version",
-        "waiting_since_s",
-    )
+    request_id: str
+    body: RequestBody
+    _connection: Connection
+    address: str
+    scheme: str
+    tls_version: str
+    is_private: bool
+    head: RequestHead | None = None
+    operation: str = "None"
+    resource: str = ""
+    bucket: str = ""
+    key: str = ""
+    error_code: str = ""
+    cors: Sequence[tuple[str, str]] = ()
+    session: CatalogSession | None = None
+    audit: ChangeAudit | None = None
+    is_probe: bool = False
+    # Set if the request is for another API than S3.
+    render_error: Callable[[S3Error, RequestRecord], Response] | None = None
+    waiting_since_s: float | None = None  # by ``time.perf_counter``
+    sent_from: int | None = None  # The offset of the response's body in the connection.
+    _caller: Caller | None = None
+    _claimed_access_key: str = ""
 
-    def __init__(self, connection: Connection, request_id: str, body: RequestBody) -> None:
-        self.body = body
-        self.request_id = request_id
-        self._connection = connection
-        self._caller: Caller | None = None
-        self._claimed_access_key = ""
-        self.address = connection.address
-        self.is_private = connection.is_private
-        self.scheme = connection.scheme
-        self.tls_version = connection.tls_version
-        self.head: RequestHead | None = None
-        self.cors: Sequence[tuple[str, str]] = ()
-        self.session: CatalogSession | None = None
-        self.audit: ChangeAudit | None = None
-        self.is_probe = False
-        # Set if the request is for another API than S3.
-        self.render_error: Callable[[S3Error, RequestRecord], Response] | None = None
-        self.waiting_since_s: float | None = None  # by ``time.perf_counter``
-        self.operation = "None"
-        self.resource = self.bucket = self.key = self.error_code = ""
-        self.sent_from: int | None = None  # The offset of the response's body in the connection.
+    def __repr__(self) -> str:
+        return f"RequestRecord({self.request_id})"  # The head holds signatures and keys.
 
     @property
     def sent_bytes(self) -> int:
         return 0 if self.sent_from is None else self._connection.written_bytes - self.sent_from
 
     def note_authenticated(self) -> None:
-        self._connection.note_authenticated()
+        if not self._connection.is_authenticated:
+            self._connection.note_authenticated()
 
     def start_waiting(self) -> asyncio.Future[None]:
         interrupt = self._connection.start_waiting()

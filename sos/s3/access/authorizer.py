@@ -3,12 +3,11 @@
 from typing import TYPE_CHECKING, Final
 
 from sos.base.timing.clock import Clock
-from sos.catalog.schema.model import AccessKeyRecord
 from sos.s3.access.account import AccountAuthorization
 from sos.s3.access.authorize import WITH_SOURCE, RequestAuthorization
 from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.evaluation import SharedState
-from sos.s3.access.limited_keys import check_limits, is_limited
+from sos.s3.access.limited_keys import check_limits
 from sos.s3.auth.caller import Caller
 from sos.s3.auth.callers import Callers
 from sos.s3.cluster_info import ClusterInfo
@@ -49,18 +48,18 @@ class Authorizer:
             cluster, clock, RulesCache(), callers, minio_compat, cluster.kms_key
         )
 
-    def needs_current_key(self, key: AccessKeyRecord, operation: Operation) -> bool:
-        """Whether ``refresh_key`` must precede ``begin``, because ``key`` may be out of date.
+    def needs_current_key(self, caller: Caller, operation: Operation) -> bool:
+        """Whether ``refresh_key`` must precede ``begin``, because the key may be out of date.
 
-        That is so if the limits of ``key`` deny the operation, or if its handler applies the limits
+        That is so if the limits of the key deny the operation, or if its handler applies the limits
         itself. Any other operation may proceed on stale limits, because its session checks the key
         again.
         """
         if isinstance(operation, _NEED_CURRENT_KEY):
             return True
         try:
-            if is_limited(key):
-                check_limits(key, operation)
+            if caller.is_limited:
+                check_limits(caller.key, operation)
         except AccessDenied:
             return True
         return False
@@ -79,7 +78,7 @@ class Authorizer:
         """
         caller = exchange.caller
         client = exchange.client
-        self._check_credentials(caller.key, operation, client, auth_type)
+        self._check_credentials(caller, operation, client, auth_type)
         if isinstance(operation, _ACCOUNT_OPERATIONS):
             exchange.account_authorization = AccountAuthorization(
                 self.shared, caller, operation, exchange.head, client, auth_type
@@ -104,7 +103,7 @@ class Authorizer:
         auth_type: str,
     ) -> CatalogSession:
         """Return the session for a PostObject, which is authenticated by its form fields."""
-        self._check_credentials(caller.key, operation, client, auth_type)
+        self._check_credentials(caller, operation, client, auth_type)
         authorization = RequestAuthorization(
             self.shared, caller, operation, head, client, auth_type
         )
@@ -113,7 +112,7 @@ class Authorizer:
 
     def _check_credentials(
         self,
-        key: AccessKeyRecord,
+        caller: Caller,
         operation: Operation | ops.PostObject,
         client: Client,
         auth_type: str,
@@ -122,8 +121,8 @@ class Authorizer:
 
         A signed request that passes marks its connection as authenticated.
         """
-        if is_limited(key):
-            check_limits(key, operation)
+        if caller.is_limited:
+            check_limits(caller.key, operation)
         if auth_type:
             client.note_authenticated()
         else:

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 from sos.catalog.schema.model import ANONYMOUS, NOBODY, AccessKeyId, AccessKeyRecord, AccountId
 from sos.catalog.schema.security.identities import IdentityRecord
+from sos.s3.access.limited_keys import is_limited
 from sos.s3.access.principals.principal import Principal, principal_of
 from sos.s3.access.readable_prefixes import ReadablePrefixes
 from sos.s3.errors import ExpiredToken, InvalidAccessKeyId
@@ -42,6 +43,7 @@ class Caller:
     account: AccountId = field(init=False)
     is_plain: bool = field(init=False)  # a standalone key, without a session
     is_root: bool = field(init=False)  # the root key itself, without a session
+    is_limited: bool = field(init=False)  # whether ``key`` has limits
     is_restricted: bool = field(init=False)
     readable_prefixes: ReadablePrefixes | None = field(init=False)  # of a restricted caller
     expires_ms: int = field(init=False)  # 0 for never
@@ -53,6 +55,7 @@ class Caller:
         self.account = self.principal.account
         self.is_plain = session is None and not key.incarnation
         self.is_root = self.is_plain and key.root
+        self.is_limited = is_limited(key)
         self.is_restricted = self.principal.is_restricted
         self.readable_prefixes = ReadablePrefixes(self.principal) if self.is_restricted else None
         self.expires_ms = key.expires_ms

@@ -197,7 +197,8 @@ class ObjectWriteHandlers:
     @handles(DeleteObject)
     async def delete_object(self, exchange: Exchange, operation: DeleteObject) -> Response:
         """DeleteObject (S3 API). The status is 204 even if the key does not exist."""
-        await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        if operation.expected_owner is not None:
+            await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
         target = ObjectRef(
             exchange.access_key,
             operation.bucket,

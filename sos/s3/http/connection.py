@@ -79,6 +79,7 @@ class Connection(asyncio.Protocol):
         "address",
         "deadline",
         "handler",
+        "is_authenticated",
         "is_private",
         "loop",
         "scheme",
@@ -96,6 +97,7 @@ class Connection(asyncio.Protocol):
         self.loop = loop
         self.deadline: float | None = None  # read by the server's sweep
         self.address = ""  # the peer's IP address; IPv4 also on a dual-stack socket
+        self.is_authenticated = False  # a request was signed or allowed
         self.is_private = False  # on the node's Unix socket, whose peer is a trusted proxy
         self.scheme = "http"
         self.tls_version = ""  # as in "1.3"; empty without TLS
@@ -213,6 +215,7 @@ class Connection(asyncio.Protocol):
 
     def note_authenticated(self) -> None:
         """Record that a request was signed or allowed. A subclass uses this to prevent eviction."""
+        self.is_authenticated = True
 
     def start_waiting(self) -> asyncio.Future[None]:
         """Mark the request as waiting for events. The future is done when the wait must end."""

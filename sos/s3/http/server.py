@@ -64,9 +64,11 @@ class _Client(Connection):
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
-        self._unauthenticated.note_received(self, len(data))
+        if not self.is_authenticated:
+            self._unauthenticated.note_received(self, len(data))
 
     def note_authenticated(self) -> None:
+        super().note_authenticated()
         self._unauthenticated.discard(self)
 
     def start_waiting(self) -> asyncio.Future[None]:

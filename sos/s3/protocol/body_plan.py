@@ -45,7 +45,7 @@ def plan_object(headers: Mapping[str, str], payload: Payload, settings: S3Settin
 
     Raises: MissingContentLength, NotImplemented, EntityTooLarge.
     """
-    if payload.is_chunked:
+    if is_chunked := payload.is_chunked:
         size_bytes: int | None = _parse_length(headers.get("x-amz-decoded-content-length", ""))
         if settings.minio_compat:
             payload = replace(payload, allows_small_chunks=True)
@@ -58,7 +58,7 @@ def plan_object(headers: Mapping[str, str], payload: Payload, settings: S3Settin
         digests=parse_digests(headers, payload),
         size_bytes=size_bytes,
         bytes_max=OBJECT_BYTES_MAX,
-        is_chunked=payload.is_chunked,
+        is_chunked=is_chunked,
     )
 
 

@@ -89,6 +89,7 @@ _HASHERS: Final[dict[ChecksumAlgorithm, Callable[[], Hasher]]] = {
     ChecksumAlgorithm.XXHASH128: lambda: RunningXxHash(xxhash128),
 }
 _BY_HEADER: Final = {f"{HEADER_PREFIX}{algorithm.value}": algorithm for algorithm in _HASHERS}
+_HEADER_OF: Final = {algorithm: name for name, algorithm in _BY_HEADER.items()}
 
 
 class DigestPlan(Struct, frozen=True):
@@ -252,20 +253,20 @@ def new_hasher(algorithm: ChecksumAlgorithm) -> Hasher:
 
 def checksum_headers(checksum: Checksum, composite_parts: int = 0) -> tuple[tuple[str, str], ...]:
     """Return the checksum and type headers. ``composite_parts`` is 0 for a full-object checksum."""
-    name = f"{HEADER_PREFIX}{checksum.algorithm.value}"
+    name = _HEADER_OF[checksum.algorithm]
     kind = COMPOSITE if composite_parts else FULL_OBJECT
     return ((name, checksum_text(checksum, composite_parts)), (TYPE_HEADER, kind))
 
 
 def checksum_text(checksum: Checksum, composite_parts: int = 0) -> str:
     """Return an object's checksum in base64. A composite checksum ends with ``-<part count>``."""
-    text = b64encode(checksum.digest).decode()
+    text = binascii.b2a_base64(checksum.digest, newline=False).decode()
     return f"{text}-{composite_parts}" if composite_parts else text
 
 
 def checksum_header(checksum: Checksum) -> tuple[str, str]:
     """The response header of a part's checksum, which has no type."""
-    return f"{HEADER_PREFIX}{checksum.algorithm.value}", b64encode(checksum.digest).decode()
+    return _HEADER_OF[checksum.algorithm], checksum_text(checksum)
 
 
 def parse_object_checksum(name: str, text: str) -> Checksum | None:

@@ -1,5 +1,6 @@
 """Finds the bucket and the key in a request's host and path. Pure."""
 
+from functools import lru_cache
 from typing import Final
 from urllib.parse import quote
 
@@ -28,6 +29,7 @@ def tagged_bucket(head: RequestHead) -> str | None:
     return bucket if bucket not in ("", resource) and "/" not in bucket else None
 
 
+@lru_cache(maxsize=16)
 def may_name_bucket(host: str) -> bool:
     """Return whether ``host`` could be a virtual host. An address or a single label cannot."""
     return "." in host and bool(host.strip("0123456789.:"))
@@ -65,4 +67,6 @@ def split_path(head: RequestHead, settings: S3Settings) -> tuple[str, str]:
     raw_bucket, slash, raw_key = path.partition("/")
     if not raw_bucket and slash:
         raise InvalidBucketName("")
+    if path.isascii() and "%" not in path:
+        return raw_bucket, raw_key
     return percent_decode(raw_bucket), percent_decode(raw_key)

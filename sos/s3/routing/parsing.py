@@ -133,7 +133,7 @@ def parse_operation(
     )
     if KEY_ID_HEADER in headers:
         check_key_id(headers[KEY_ID_HEADER], settings.kms_key)
-    if payload.is_chunked and not declaration.streams:
+    if not declaration.streams and payload.is_chunked:
         raise streaming_refused()
     if bucket and not is_bucket_name(bucket):
         _check_snapshot_read(declaration, operation, bucket)
