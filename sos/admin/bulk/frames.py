@@ -28,7 +28,7 @@ from typing import Any, Final
 from sos.admin.operations.backups import OPEN_SESSION
 from sos.admin.signing import RequestSignature
 from sos.base.crypto.cipher import AESGCM, InvalidTag
-from sos.base.limits import MIB
+from sos.base.limits import KIB, MIB
 from sos.base.packing import PackingError, unpack
 
 SESSION_PATH: Final = OPEN_SESSION.path
@@ -41,6 +41,10 @@ HEARTBEAT_INTERVAL_S: Final = 5.0
 _HEADER: Final = struct.Struct(">IB")
 _TAG_BYTES: Final = 16
 _NONCE_BYTES: Final = 12
+# Small frames are written and read together, up to about this size. A system call and a wake-up of
+# the peer for each frame would cost more than a small object does.
+_BURST_BYTES: Final = 64 * KIB
+_NOTHING: Final = memoryview(b"")
 
 Message = list[Any]  # a msgpack array
 Buffer = bytes | bytearray | memoryview
@@ -86,11 +90,23 @@ class FrameStream:
         )
         self._send_cipher, self._receive_cipher = (up, down) if is_client else (down, up)
         self._sent = self._received = 0
+        self._unsent: list[bytes] = []
+        self._unsent_bytes = 0
+        self._unread = _NOTHING
         writer.transport.set_write_buffer_limits(BUFFER_BYTES)
 
     @property
     def is_open(self) -> bool:
         return not (self._writer.is_closing() or self._reader.at_eof())
+
+    @property
+    def has_frame(self) -> bool:
+        """Whether the next frame arrived with earlier ones, so that ``receive`` will not read."""
+        unread = self._unread
+        if len(unread) < _HEADER.size:
+            return False
+        length: int = _HEADER.unpack_from(unread)[0]
+        return len(unread) >= _HEADER.size + length + _TAG_BYTES
 
     def abort(self) -> None:
         self._writer.transport.abort()
@@ -103,13 +119,26 @@ class FrameStream:
         header = _HEADER.pack(len(payload), kind)
         sealed = self._send_cipher.encrypt(self._sent.to_bytes(_NONCE_BYTES), payload, header)
         self._sent += 1
-        self._writer.writelines((header, sealed))
+        if not self._unsent:
+            asyncio.get_running_loop().call_soon(self._flush)
+        self._unsent += (header, sealed)
+        self._unsent_bytes += len(sealed)
+
+    def _flush(self) -> None:
+        unsent = self._unsent
+        self._unsent = []
+        self._unsent_bytes = 0
+        if unsent and not self._writer.is_closing():
+            self._writer.writelines(unsent)
 
     async def send(self, kind: Kind, payload: Buffer = b"") -> None:
         """Queue a frame, and wait while the write buffer is full."""
         if self._writer.is_closing():
             raise ConnectionResetError("the connection is closed")
         self.write(kind, payload)
+        if self._unsent_bytes < _BURST_BYTES and not self._writer.transport.get_write_buffer_size():
+            return
+        self._flush()
         try:
             async with asyncio.timeout(self._timeout_s):
                 await self._writer.drain()
@@ -119,8 +148,7 @@ class FrameStream:
     async def receive(self) -> tuple[Kind, bytes]:
         """Return the kind and the plaintext of the next frame."""
         try:
-            async with asyncio.timeout(self._timeout_s):
-                header = await self._reader.readexactly(_HEADER.size)
+            header = await self._read(_HEADER.size)
             length, kind = _HEADER.unpack(header)
             if length > FRAME_BYTES_MAX:
                 raise InvalidFrame("a frame is too long")
@@ -137,15 +165,18 @@ class FrameStream:
             raise InvalidFrame("a frame was altered in transit") from error
 
     async def _read(self, size_bytes: int) -> bytes:
-        """Read a ciphertext. Each piece has its own deadline, because a link may be slow."""
+        """Read the next bytes. Each piece has its own deadline, because a link may be slow."""
         pieces = []
-        while size_bytes:
+        while size_bytes > len(self._unread):
+            pieces.append(self._unread)
+            size_bytes -= len(self._unread)
+            self._unread = _NOTHING
             async with asyncio.timeout(self._timeout_s):
-                piece = await self._reader.read(size_bytes)
-            if not piece:
+                self._unread = memoryview(await self._reader.read(max(size_bytes, _BURST_BYTES)))
+            if not self._unread:
                 raise asyncio.IncompleteReadError(b"", size_bytes)
-            pieces.append(piece)
-            size_bytes -= len(piece)
+        pieces.append(self._unread[:size_bytes])
+        self._unread = self._unread[size_bytes:] or _NOTHING  # An empty slice keeps its buffer.
         return b"".join(pieces)
 
 

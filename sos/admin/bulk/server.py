@@ -73,8 +73,10 @@ class BulkCall:
 
     async def receive(self) -> Message | bytes | None:
         """Return the next item of the request, or None after its authenticated end."""
+        is_checked = self._stream.has_frame  # It arrived before the last check.
         item = await self._next()
-        self._check()
+        if not is_checked:
+            self._check()
         return item
 
     async def send_message(self, message: Message) -> None:
@@ -91,7 +93,8 @@ class BulkCall:
     async def _next(self) -> Message | bytes | None:
         if self._is_received:
             return None
-        await asyncio.sleep(0)  # Frames that are already buffered must not delay S3 requests.
+        if not self._stream.has_frame:
+            await asyncio.sleep(0)  # A client that sends fast must not delay S3 requests.
         item = decode_item(*await self._stream.receive())
         self._is_received = item is None
         return item

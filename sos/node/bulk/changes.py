@@ -34,9 +34,9 @@ class Changes:
         """Without a ``bucket``, the keys are the ids of blobs."""
         self._bucket = bucket
         self._call = call
-        self._concurrent_max = concurrent_max
+        self._slots = asyncio.Semaphore(concurrent_max)
         self._outcomes: list[Outcome | asyncio.Task[Outcome]] = []
-        self._running: set[asyncio.Task[Outcome]] = set()
+        self._failed: asyncio.Task[Outcome] | None = None
         self._last_of_key: dict[str, asyncio.Task[Outcome]] = {}
 
     def validate[Message: NewVersion | Revision | ImportedVersion](
@@ -64,18 +64,20 @@ class Changes:
     async def start(self, key: str, run: Callable[[], Awaitable[Outcome]]) -> asyncio.Task[Outcome]:
         """Start a change once there is room. Raises: the error of an earlier change."""
         self._check_count()
-        if len(self._running) >= self._concurrent_max:
-            done, self._running = await asyncio.wait(
-                self._running, return_when=asyncio.FIRST_COMPLETED
-            )
-            for task in done:
-                task.result()
+        await self._slots.acquire()
+        if self._failed is not None:
+            self._failed.result()
         change = partial(run_audited, self._call, self._subject(key), run)
         task = asyncio.create_task(_after(self._last_of_key.get(key), change))
         self._last_of_key[key] = task
-        self._running.add(task)
+        task.add_done_callback(self._end)
         self._outcomes.append(task)
         return task
+
+    def _end(self, task: asyncio.Task[Outcome]) -> None:
+        if task.cancelled() or task.exception() is not None:
+            self._failed = self._failed or task
+        self._slots.release()
 
     async def start_with_body(
         self,
@@ -114,7 +116,8 @@ class Changes:
 
     async def cancel(self) -> None:
         """Stop the changes that are still running."""
-        tasks = [outcome for outcome in self._outcomes if not isinstance(outcome, Outcome)]
+        started = (outcome for outcome in self._outcomes if not isinstance(outcome, Outcome))
+        tasks = [task for task in started if not task.done()]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

@@ -5,9 +5,10 @@ caller gets few entries by running many changes at once.
 """
 
 from collections.abc import AsyncIterator
-from copy import replace
 from functools import partial
 from itertools import chain, islice
+
+from msgspec.structs import replace
 
 from sos.base.crypto.key_wrapping import MasterKeyUnavailable
 from sos.base.features import LEVEL_SAFE_DEFAULTS
