@@ -35,7 +35,7 @@ def status_below(root: Path, path: str) -> os.stat_result:
     """Like ``os.lstat``. Raises: OSError, with ELOOP if a folder in ``path`` is a link."""
     *folders, name = _names(path)
     with _enter(root, folders) as folder:
-        return _status_in(folder, name)
+        return status_in(folder, name)
 
 
 def _names(path: str) -> list[str]:
@@ -62,7 +62,9 @@ if sys.platform == "win32":
     def _open_in(folder: str, name: str) -> int:
         return open_file(_join(folder, name), os.O_RDONLY | NO_FOLLOW)
 
-    def _status_in(folder: str, name: str) -> os.stat_result:
+    def status_in(folder: Folder, name: str) -> os.stat_result:
+        """Like ``os.lstat``, for an entry of a folder from ``folder_below``."""
+        assert isinstance(folder, str)
         return os.lstat(_join(folder, name))
 
     def _join(folder: str, name: str) -> str:
@@ -98,9 +100,11 @@ else:
         try:
             return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | flags, dir_fd=folder)
         except OSError as error:
-            if stat.S_ISLNK(_status_in(folder, name).st_mode):
+            if stat.S_ISLNK(status_in(folder, name).st_mode):
                 raise OSError(errno.ELOOP, f"the symbolic link {name!r} is not followed") from error
             raise
 
-    def _status_in(folder: int, name: str) -> os.stat_result:
+    def status_in(folder: Folder, name: str) -> os.stat_result:
+        """Like ``os.lstat``, for an entry of a folder from ``folder_below``."""
+        assert isinstance(folder, int)
         return os.stat(name, dir_fd=folder, follow_symlinks=False)

@@ -12,7 +12,7 @@ import os
 import stat
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl
@@ -23,7 +23,7 @@ from sos.base.errors import SosError
 from sos.base.limits import KEY_BYTES_MAX, MIB
 from sos.config.drive_paths import STORE_NAME
 from sos.host.filesystem import lookup
-from sos.host.filesystem.below import folder_below, open_below, status_below
+from sos.host.filesystem.below import Folder, folder_below, open_below, status_below, status_in
 from sos.host.filesystem.files import changed_ns
 from sos.minio.volume.drives import is_drive, is_listed_name
 from sos.minio.volume.model import SYSTEM_BUCKET
@@ -131,19 +131,24 @@ class FolderTree:
                         if key.endswith("/"):
                             yield from self.walk(bucket, key)
                         else:
-                            yield from self.versions(bucket, key)
+                            yield from self._versions(bucket, key, folder)
                     except SosError as error:
                         yield Unlisted(key, str(error))
             if is_empty and prefix:
                 yield from self.versions(bucket, prefix)
 
     def versions(self, bucket: str, key: str) -> list[LocalVersion]:
-        status = self._status(self._path(bucket, key))
+        return self._versions(bucket, key, None)
+
+    def _versions(self, bucket: str, key: str, parent: Folder | None) -> list[LocalVersion]:
+        path = self._path(bucket, key)
+        status = self._status(path, parent)
         if status is None:
             return []
         attributes = self._attributes(bucket, key)
         headers = {name.lower(): text for name, text in (attributes.meta or {}).items()}
-        headers.setdefault("content-type", _content_type(key))
+        headers.setdefault("content-type", _content_type(os.path.splitext(key)[1]))
+        tagging = headers.get("x-amz-tagging")
         etag = headers.pop("etag", _NO_ETAG)
         is_transformed = any(name.startswith(_TRANSFORMED) for name in headers)
         listed = SourceVersion(
@@ -159,21 +164,27 @@ class FolderTree:
         version = LocalVersion(
             listed=listed,
             headers=headers,
-            tags=dict(parse_qsl(headers.get("x-amz-tagging", ""), keep_blank_values=True)),
+            tags=dict(parse_qsl(tagging, keep_blank_values=True)) if tagging else {},
             part_sizes=tuple(part.size for part in attributes.parts or ()),
             obstacle=_USE_MINIO if is_transformed else "",
-            read=partial(self._read, self._path(bucket, key), status),
+            read=partial(self._read, path, status),
         )
         return [version]
 
-    def _status(self, path: str) -> os.stat_result | None:
-        """Return the status of a file or an empty folder, or None if there is none."""
+    def _status(self, path: str, parent: Folder | None = None) -> os.stat_result | None:
+        """Return the status of a file or an empty folder, or None if there is none.
+
+        ``parent`` is the file's folder, if that is already open.
+        """
         with _explained():
             try:
                 if path.endswith("/"):
                     with folder_below(self._root, path) as folder, os.scandir(folder) as entries:
                         return None if any(entries) else os.stat(folder)
-                status = status_below(self._root, path)
+                if parent is None:
+                    status = status_below(self._root, path)
+                else:
+                    status = status_in(parent, path.rpartition("/")[2])
             except FileNotFoundError, NotADirectoryError:
                 return None
         if stat.S_ISDIR(status.st_mode):
@@ -237,8 +248,9 @@ def _check_unchanged(file: int, before: os.stat_result) -> None:
         raise SosError(_CHANGED)
 
 
-def _content_type(key: str) -> str:
-    content_type, encoding = mimetypes.guess_type("name" + os.path.splitext(key)[1])
+@lru_cache(maxsize=1024)
+def _content_type(extension: str) -> str:
+    content_type, encoding = mimetypes.guess_type("name" + extension)
     if encoding is not None:  # The guessed type is that of the decompressed file.
         content_type = "application/gzip" if encoding == "gzip" else None
     return content_type or "application/octet-stream"

@@ -2,14 +2,15 @@
 
 import asyncio
 import hashlib
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from functools import lru_cache
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from sos.base.errors import SosError
 from sos.catalog.schema.fields import Tags
+from sos.host.cpu.shared_thread import SharedThread
 from sos.minio.volume.model import Unreadable, VolumeError
 from sos.s3.errors import S3Error
 from sos.s3.imports import check_version
@@ -25,6 +26,12 @@ from sos.tools.transfer.s3_replies import S3ClientError
 
 _ANY_ETAG: Final = "0" * 32  # Stands for the ETag that a plain file gets when it is read.
 _HISTORIES_MAX: Final = 512  # More than the keys that are copied at once.
+
+
+class _Opened(NamedTuple):
+    found: LocalVersion
+    first: bytes
+    rest: Iterator[bytes] | None  # None if ``first`` is the whole body.
 
 
 class LocalBucket(SourceBucket):
@@ -46,6 +53,7 @@ class LocalBucket(SourceBucket):
         super().__init__(name, settings, report, keeps_encryption=keeps_encryption)
         self.verifies_bodies = tree.verifies_bodies
         self._tree = tree
+        self._thread = SharedThread()
         # One file holds all versions of a key, and should not be parsed again for each of them.
         self._history = lru_cache(_HISTORIES_MAX)(self._read_history)
 
@@ -112,42 +120,54 @@ class LocalBucket(SourceBucket):
     async def download(
         self, version: SourceVersion, *, trusts_etag: bool
     ) -> AsyncIterator[Download]:
-        found, chunks = await _in_thread(lambda: self._open(version))
+        found, first, rest = await self._open(version)
         etag = version.etag
         if trusts_etag and not etag:  # The cluster verifies a plain file against this MD5.
             md5 = hashlib.md5(usedforsecurity=False)
-            async for chunk in chunks:
+            async for chunk in _chunks(first, rest):
                 md5.update(chunk)
             etag = md5.hexdigest()
-            found, chunks = await _in_thread(lambda: self._open(version))
+            if rest is not None:
+                found, first, rest = await self._open(version)
         headers = {**found.headers, "etag": etag, "x-amz-tagging-count": str(len(found.tags))}
         yield Download(
             status=200,
             headers=headers,
             raw_headers=[(_raw(name), _raw(text)) for name, text in headers.items()],
             size=version.size_bytes,
-            chunks=chunks,
+            chunks=_chunks(first, rest),
         )
 
-    def _open(self, version: SourceVersion) -> tuple[LocalVersion, AsyncIterator[bytes]]:
-        """Read the first block at once, or all of a small body, to save thread switches."""
-        found = self._find(version)
-        blocks = found.read()
+    def _open(self, version: SourceVersion) -> Awaitable[_Opened]:
+        """Read all of a small body, or else its first block, to save thread switches."""
+
+        def read_small() -> _Opened:
+            found = self._find(version)
+            return _Opened(found, b"".join(found.read()), None)
+
+        def read_first() -> _Opened:
+            found = self._find(version)
+            blocks = found.read()
+            return _Opened(found, next(blocks, b""), blocks)
+
         if version.size_bytes <= WHOLE_BYTES_MAX:
-            return found, _chunks(b"".join(blocks), None)
-        return found, _chunks(next(blocks, b""), blocks)
+            return _explained(self._thread.run(read_small))
+        return _in_thread(read_first)
 
     async def part_sizes(self, version: SourceVersion, etag: str) -> tuple[int, ...]:
         if not part_count(etag):
             return ()
-        return (await _in_thread(lambda: self._find(version))).part_sizes
+        return (await self._look_up(version)).part_sizes
 
     async def tags(self, version: SourceVersion) -> Tags:
-        found = await _in_thread(lambda: self._find(version))
+        found = await self._look_up(version)
         return self._accepted_tags(version, found.tags.items())
 
     async def _lock_headers(self, version: SourceVersion) -> Mapping[str, str]:
-        return (await _in_thread(lambda: self._find(version))).headers
+        return (await self._look_up(version)).headers
+
+    def _look_up(self, version: SourceVersion) -> Awaitable[LocalVersion]:
+        return _explained(self._thread.run(lambda: self._find(version)))
 
     def _read_history(self, key: str) -> dict[str, LocalVersion]:
         return {
@@ -163,9 +183,13 @@ class LocalBucket(SourceBucket):
         return found
 
 
-async def _in_thread[Result](call: Callable[[], Result]) -> Result:
+def _in_thread[Result](call: Callable[[], Result]) -> Awaitable[Result]:
+    return _explained(asyncio.to_thread(call))
+
+
+async def _explained[Result](reading: Awaitable[Result]) -> Result:
     try:
-        return await asyncio.to_thread(call)
+        return await reading
     except SosError as error:
         if isinstance(error, VolumeError) and not isinstance(error, Unreadable):
             raise  # An inaccessible drive stops the bucket's import, and is no loss of data.
