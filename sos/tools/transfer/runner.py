@@ -1,18 +1,22 @@
 """Runs the coroutine of a tool until it ends or a signal stops it."""
 
 import asyncio
+import gc
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Coroutine, Iterable
 from typing import Any, Final
 
 from sos.base import failpoints
 from sos.base.errors import StartRefused
 from sos.base.limits import MIB
+from sos.host.cpu.event_loop import new_event_loop
 from sos.host.memory.allocator import reuse_large_buffers, use_one_arena
 from sos.host.memory.memory_budget import spare_memory_bytes
 from sos.host.process.signals import on_stop_signal
 
 _ITEMS_PER_YIELD: Final = 100
+# Hundreds of transfers are in progress. With the default, collections visit each several times.
+_GC_THRESHOLD: Final = 20_000
 _REUSE_SPARE_BYTES_MIN: Final = 256 * MIB  # The heap may keep this much when it reuses buffers.
 
 
@@ -28,7 +32,6 @@ def arm_failpoints() -> None:
 def run_until_signal[Result](
     work: Coroutine[Any, Any, Result],
     interrupted: str = "interrupted",
-    loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None,
 ) -> Result:
     """Run ``work``. SIGINT and SIGTERM cancel it, so that it can clean up.
 
@@ -49,7 +52,7 @@ def run_until_signal[Result](
 
     _tune_allocator()
     try:
-        with asyncio.Runner(loop_factory=loop_factory) as runner:
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
             return runner.run(run())
     except asyncio.CancelledError:
         if not received:
@@ -58,6 +61,7 @@ def run_until_signal[Result](
 
 
 def _tune_allocator() -> None:
+    gc.set_threshold(_GC_THRESHOLD)
     use_one_arena()  # Otherwise each thread keeps the largest buffers that it has ever held.
     if spare_memory_bytes() >= _REUSE_SPARE_BYTES_MIN:
         reuse_large_buffers()
