@@ -28,6 +28,9 @@ JOURNAL_SEGMENT_BYTES: Final = 64 * MIB
 JOURNAL_KEPT_BYTES_MIN: Final = 1 * GIB
 JOURNAL_KEPT_BYTES_MAX: Final = 8 * GIB  # During a snapshot transfer, unless more is free.
 
+# The event loop hashes up to this much itself, because a thread would cost as much as the hashing.
+LOOP_HASH_BYTES_MAX: Final = 64 * KIB
+
 # No blob write starts with less free space, because the journal and catalog share the disk.
 BLOB_RESERVE_BYTES: Final = 256 * MIB
 

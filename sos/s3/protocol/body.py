@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
-from sos.base.limits import BLOCK_BYTES, KIB
+from sos.base.limits import BLOCK_BYTES, KIB, LOOP_HASH_BYTES_MAX
 from sos.blob.erasure.codec import fast_crc32
 from sos.blob.store.buffers import aligned_buffer
 from sos.s3.errors import (
@@ -31,7 +31,6 @@ from sos.service.objects.requests import UploadDigests
 if TYPE_CHECKING:
     from sos.s3.http.upload_admission import UploadAdmission
 
-_INLINE_HASH_BYTES_MAX: Final = 64 * KIB  # handing work to a thread costs as much as hashing this
 # Blocks end at a multiple of one of these sizes, so that no bytes wait for the next block before
 # they are written.
 _UNITS: Final = (512 * KIB, 128 * KIB)
@@ -111,7 +110,7 @@ class Upload:
                     if hashing is not None:
                         await hashing
                         hashing = None
-                    if len(block) <= _INLINE_HASH_BYTES_MAX:
+                    if len(block) <= LOOP_HASH_BYTES_MAX:
                         running.update(block)
                     else:
                         hashing = admission.start_hashing(running.update, block)

@@ -9,7 +9,7 @@ from typing import Final
 
 from sos.base.checksum import Hasher
 from sos.base.errors import QueueFull
-from sos.base.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB, INLINE_BYTES_MAX, KIB
+from sos.base.limits import BLOCK_BYTES, BODY_IDLE_S_MAX, GIB, KIB, LOOP_HASH_BYTES_MAX
 from sos.catalog.schema.model import Checksum, ChecksumAlgorithm
 from sos.service.objects.requests import UploadDigests
 
@@ -78,7 +78,7 @@ class CopiedBody:
         loop = asyncio.get_running_loop()
         async for view in self._chunks:
             chunk = bytes(view)
-            if len(chunk) <= INLINE_BYTES_MAX:  # A thread would cost more than the hashing.
+            if len(chunk) <= LOOP_HASH_BYTES_MAX:
                 self._update(chunk)
             else:
                 await loop.run_in_executor(self._executor, self._update, chunk)
