@@ -65,6 +65,7 @@ LIMITS_BELOW_LEVEL: Final = (
     "The deletion of a bucket, or a change of its event rules, waits for the webhooks that work, "
     "and gets 503 after 15 s. Events for a failing webhook, or from that last moment, can be "
     "dropped, and only the log reports that.",
+    "UploadPartCopy, and CopyObject of a multipart object, store the bytes a second time.",
     "A form upload is reported as `ObjectCreated:Put`.",
     "A store that returns to an earlier state reuses version ids and event ids, unless it is a "
     "single node and you run `sos rejoin --moved`.",

@@ -121,6 +121,7 @@ INVOCATION_KEPT_MS: Final = 3600 * 1000
 FINISHED_UPLOAD_MS: Final = 24 * 3600 * 1000
 # The leader raises the feature level by itself once every member has run this release for so long.
 DOWNGRADE_WINDOW_S: Final = 7 * 24 * 3600.0
+PART_EXTENTS_MAX: Final = 1100  # A copied part of 5 GiB can span 1,025 parts of its source.
 PARTS_RELEASED_MAX: Final = 256  # Parts of deleted objects released per log entry: about 5 ms.
 # Uploads of deleted buckets dropped per log entry: 25 to 40 ms with one part each.
 UPLOADS_DROPPED_MAX: Final = 256

@@ -56,13 +56,14 @@ _REQUIRED_LAYERS = {
     range(171, 177): [_SIM],
     range(177, 181): [_UNIT],
     range(181, 183): [_CLUSTER],
+    range(183, 184): [_UNIT, _SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 183)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 184)]
 
 
 @each_mutant

@@ -19,6 +19,7 @@ from sos.catalog.integrity.holder_audit import HOLDER_TABLES, HolderAudit
 from sos.catalog.integrity.identity_audit import IDENTITY_TABLES, identity_problem
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.all_tables import OBJECT_TABLES
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.feed.change_tables import EVENTS, FEEDS
 from sos.catalog.schema.feed.changes import is_recording
 from sos.catalog.schema.keys import is_pointer
@@ -267,7 +268,11 @@ def _take_part(transaction: Transaction, totals: _Totals, row_key: bytes, value:
             owner = reader.require_row(keys.upload_key(upload), upload_records.decode_upload)
             totals.part_bytes[UPLOAD_PART_BYTES.row_key(upload)] += record.size_bytes
             totals.part_bytes[BUCKET_PART_BYTES.row_key(owner.bucket_id)] += record.size_bytes
-    return _take_reference(transaction, totals, record.blob, inline=record.inline)
+    problems = [
+        _take_reference(transaction, totals, extent.blob, inline=extent.inline)
+        for extent in extents_of(record)
+    ]
+    return next(filter(None, problems), "")
 
 
 def _take_reference(

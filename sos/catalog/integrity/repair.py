@@ -26,11 +26,11 @@ from sos.catalog.integrity.audit import audit
 from sos.catalog.rules.view import AddBlob, AddInline, AddMissingReplica, SetInlineCount
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.all_tables import OBJECT_TABLES
+from sos.catalog.schema.extents import extents_of, pack_extents
 from sos.catalog.schema.keys import is_pointer
-from sos.catalog.schema.model import BlobId, BlobRecord, ObjectRecord, PartRecord
+from sos.catalog.schema.model import BlobId, BlobRecord, Extent, PartRecord
 from sos.catalog.schema.records import CHECKSUM_BYTES, SUM_MODULUS, bad_row, is_sealed, record_hash
 from sos.catalog.schema.results import CatalogRepairResult
-from sos.catalog.schema.security.encryption import body_size
 from sos.catalog.store.catalog_store import check_format
 from sos.catalog.store.environment import (
     DATA_FILE,
@@ -58,7 +58,6 @@ _PROGRESS_ROWS: Final = 200_000
 _NO_CRC: Final = bytes(8)
 
 # The key and record of a row that references a body.
-_Reference = tuple[bytes, ObjectRecord | PartRecord]
 
 
 def repair_catalog(directory: Path, others: Sequence[View]) -> CatalogRepairResult:
@@ -131,12 +130,9 @@ class BodyRepair:
 
     def repair_missing(self, others: Sequence[View]) -> tuple[int, int]:
         """Replace the missing inline bodies. Return the numbers of restored and lost bodies."""
-        references_by_body: dict[tuple[BlobId, int], list[_Reference]] = {}
-        for row_key, record in self._rows_without_body():
-            assert record.blob is not None
-            references_by_body.setdefault((record.blob, body_size(record)), []).append(
-                (row_key, record)
-            )
+        references_by_body: dict[tuple[BlobId, int], list[bytes]] = {}
+        for row_key, extent in self._references_without_body():
+            references_by_body.setdefault((extent.blob, extent.size_bytes), []).append(row_key)
         restored_count = 0
         for (blob, size_bytes), rows in references_by_body.items():
             body = _intact_body(others, blob)
@@ -149,14 +145,14 @@ class BodyRepair:
         self._rows.finish()
         return restored_count, len(references_by_body) - restored_count
 
-    def _mark_lost(self, blob: BlobId, size_bytes: int, rows: Sequence[_Reference]) -> None:
+    def _mark_lost(self, blob: BlobId, size_bytes: int, rows: Sequence[bytes]) -> None:
         """Turn a lost inline body into a blob without holders."""
-        for row_key, record in rows:
-            if isinstance(record, PartRecord):
-                self._rows.replace(
-                    row_key, upload_records.encode_part(replace(record, inline=False))
-                )
+        for row_key in dict.fromkeys(rows):
+            if row_key.startswith(keys.PART):
+                part = self._rows.require_row(row_key, upload_records.decode_part)
+                self._rows.replace(row_key, upload_records.encode_part(_not_inline(part, blob)))
             else:
+                record = self._rows.require_row(row_key, records.decode_object)
                 self._rows.replace(row_key, records.encode_object(replace(record, inline=False)))
         lost = BlobRecord(
             blob=blob, size_bytes=size_bytes, crc64=_NO_CRC, reference_count=len(rows), inline=False
@@ -165,16 +161,26 @@ class BodyRepair:
         for member in self._rows.members():
             self._blobs.perform(AddMissingReplica(member.node, blob, size_bytes))
 
-    def _rows_without_body(self) -> Iterator[_Reference]:
-        """Yield the rows that reference a missing inline body."""
+    def _references_without_body(self) -> Iterator[tuple[bytes, Extent]]:
+        """Yield each reference to a missing inline body, with the database key of its row."""
         for table in (*OBJECT_TABLES, keys.PART):
             decode = upload_records.decode_part if table == keys.PART else records.decode_object
             for row_key, value in self._rows.scan_rows(table, table):
                 if is_pointer(row_key):
                     continue
-                record = decode(row_key, value)
-                if record.inline and record.blob and self._rows.inline_row(record.blob) is None:
-                    yield row_key, record
+                for extent in extents_of(decode(row_key, value)):
+                    if extent.inline and self._rows.inline_row(extent.blob) is None:
+                        yield row_key, extent
+
+
+def _not_inline(part: PartRecord, blob: BlobId) -> PartRecord:
+    if not part.packed_extents:
+        return replace(part, inline=False)
+    extents = (
+        extent._replace(inline=False) if extent.blob == blob else extent
+        for extent in extents_of(part)
+    )
+    return replace(part, packed_extents=pack_extents(extents))
 
 
 def _intact_body(catalogs: Sequence[View], blob: BlobId) -> bytes | None:

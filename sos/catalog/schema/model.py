@@ -183,7 +183,8 @@ class ObjectRecord(Struct, frozen=True, kw_only=True):
     older: int = 0  # In a current version, the number of noncurrent versions of the key.
     null_order: int = 0  # In a current version, the ``order`` of the noncurrent null version, or 0.
     composite: bool = False  # Whether the checksum is computed from the checksums of the parts.
-    part_count: int = 0  # 0 unless the object was uploaded in parts.
+    # The parts that clients see. The result of a CopyObject has none, even if it has a manifest.
+    part_count: int = 0
     manifest: UploadId | None = None  # The upload whose parts hold the bytes.
     tags: tuple[tuple[str, str], ...] = ()
     acl: str = ""  # The name of a canned ACL, or "" for private.
@@ -422,11 +423,22 @@ class UploadRecord(Struct, frozen=True, kw_only=True):
     encryption: Encryption | None = None
 
 
+class Extent(NamedTuple):
+    """Bytes ``[start, stop)`` of a stored body of ``size_bytes``."""
+
+    blob: BlobId
+    inline: bool
+    size_bytes: int
+    start: int
+    stop: int
+    crc64: bytes  # The raw CRC64NVME of the range. It may be empty if that is the whole body.
+
+
 class PartRecord(Struct, frozen=True, kw_only=True):
     """A part of an upload, and later of the completed object."""
 
     number: int
-    blob: BlobId | None  # None for an empty part.
+    blob: BlobId | None  # None if the part is empty or has ``packed_extents``.
     inline: bool
     size_bytes: int
     md5: bytes
@@ -435,6 +447,8 @@ class PartRecord(Struct, frozen=True, kw_only=True):
     # The input to the object's FULL_OBJECT checksum, or None if the upload is COMPOSITE.
     whole: Checksum | None
     salt: bytes = b""  # Empty unless the part is encrypted. ``size_bytes`` counts the plaintext.
+    # The bytes of a copied part, unless they are one whole body. Read them with ``extents_of``.
+    packed_extents: Annotated[bytes, Since(features.LEVEL_SAFE_DEFAULTS)] = b""
 
 
 class Expiry(Struct, frozen=True):

@@ -126,6 +126,6 @@ def _read_parts(view: View, upload: UploadId, after: int, limit: int) -> list[in
     parts = view.parts(upload, after, limit) if limit else {}
     references = References(view)
     for part in parts.values():
-        references.release(part.blob)
+        references.release_part(part)
     references.writes()
     return list(parts)

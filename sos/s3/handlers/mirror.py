@@ -126,7 +126,7 @@ class MirrorHandlers:
         source = await self._source(exchange, operation)
         key = operation.object_key
         whole = await _accepted(source.body(operation.snapshot, key), exchange, key)
-        size_bytes = sum(segment.size_bytes for segment in whole)
+        size_bytes = sum(segment.stop - segment.start for segment in whole)
         if operation.start > size_bytes:
             raise InvalidArgument("start", message="start exceeds the size of the body.")
         return whole, size_bytes

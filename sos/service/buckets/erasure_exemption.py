@@ -8,7 +8,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from functools import partial
 
-from sos.catalog.schema.model import BlobId, ObjectRecord, PartRecord, UploadId
+from sos.catalog.schema.extents import extents_of
+from sos.catalog.schema.model import BlobId, Extent, UploadId
 from sos.catalog.schema.replicas.erasure import MARKS_MAX, MarkExempt
 from sos.catalog.store.listing.bucket_records import RECORD_TABLES, records_after
 from sos.catalog.store.reading.views import View
@@ -31,7 +32,7 @@ async def mark_blobs(catalog: CatalogClient, job: MarkBlobs) -> None:
         return
     blobs: list[BlobId] = []
     async for body in _bodies(catalog, bucket.bucket_id):
-        if body.blob is None or body.inline:
+        if body.inline:
             continue
         record = catalog.peek(partial(View.blob_file, blob=body.blob))
         if record is not None and record.is_exempt != is_exempt:
@@ -43,34 +44,34 @@ async def mark_blobs(catalog: CatalogClient, job: MarkBlobs) -> None:
         await catalog.propose(MarkExempt(bucket=name, blobs=tuple(blobs)))
 
 
-async def _bodies(
-    catalog: CatalogClient, bucket_id: int
-) -> AsyncIterator[ObjectRecord | PartRecord]:
-    """Yield the records of the bucket's parts and versions.
+async def _bodies(catalog: CatalogClient, bucket_id: int) -> AsyncIterator[Extent]:
+    """Yield the extents of the bucket's parts and versions.
 
     The tables are read in the order in which a body can move between them, so a body that moves
     during the scan is not missed.
     """
     for _, upload in catalog.peek(lambda view: list(view.uploads_of_bucket(bucket_id))):
-        async for part in _parts(catalog, upload):
-            yield part
+        async for extent in _part_extents(catalog, upload):
+            yield extent
     for table in RECORD_TABLES:
         read = partial(records_after, bucket_id=bucket_id, table=table, limit=MARKS_MAX)
         after = b""
         while page := catalog.peek(partial(read, after=after)):
             after = page[-1][0]
             for _, record in page:
-                yield record
+                for extent in extents_of(record):
+                    yield extent
                 if record.manifest is not None:
-                    async for part in _parts(catalog, record.manifest):
-                        yield part
+                    async for extent in _part_extents(catalog, record.manifest):
+                        yield extent
             await asyncio.sleep(0)
 
 
-async def _parts(catalog: CatalogClient, upload: UploadId) -> AsyncIterator[PartRecord]:
+async def _part_extents(catalog: CatalogClient, upload: UploadId) -> AsyncIterator[Extent]:
     after = 0
     while page := catalog.peek(partial(View.parts, upload=upload, after=after, limit=MARKS_MAX)):
         after = max(page)
         for part in page.values():
-            yield part
+            for extent in extents_of(part):
+                yield extent
         await asyncio.sleep(0)

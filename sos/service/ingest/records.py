@@ -4,7 +4,8 @@ from collections.abc import Sequence
 
 from sos.base.features import LEVEL_MIRRORS
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS, SETTINGS
-from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, PartRecord
+from sos.catalog.schema.extents import extents_of
+from sos.catalog.schema.model import BucketRecord, BucketSetting, Extent, ObjectRecord, PartRecord
 from sos.catalog.store.reading.row_reader import RowReader
 from sos.service.ingest.messages import (
     Ciphertext,
@@ -29,7 +30,17 @@ def settings_of(rows: RowReader, bucket: BucketRecord) -> tuple[Setting, ...]:
 
 
 def parts_of(rows: RowReader, record: ObjectRecord) -> list[PartRecord]:
-    """Return the parts that hold a version's bytes, or nothing if it has a body of its own."""
+    """Return the parts that clients see. Another cluster stores a version without as one body."""
+    return _stored_parts(rows, record) if record.part_count else []
+
+
+def stored_extents(rows: RowReader, record: ObjectRecord) -> list[Extent]:
+    """Return the extents that hold a version's bytes, in order."""
+    owners: Sequence[ObjectRecord | PartRecord] = _stored_parts(rows, record) or [record]
+    return [extent for owner in owners for extent in extents_of(owner)]
+
+
+def _stored_parts(rows: RowReader, record: ObjectRecord) -> list[PartRecord]:
     if record.manifest is None:
         return []
     parts = rows.parts(record.manifest)

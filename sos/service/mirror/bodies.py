@@ -15,6 +15,7 @@ from copy import replace
 from typing import Final
 
 from sos.base.limits import MIB
+from sos.catalog.schema.extents import overlaps
 from sos.catalog.schema.model import ObjectRecord
 from sos.service.mirror.messages import RangeDigest
 from sos.service.objects.parts import Segment
@@ -29,23 +30,23 @@ def identity_of(cluster_id: bytes, record: ObjectRecord, crc64: bytes) -> bytes:
     """Return a hint at the stored bytes, followed by a digest of the body's random id.
 
     An ``aws:kms`` label is part of the digest, because objects that share a body on the target also
-    share its label.
+    share its label. For the same reason, a copy that shows no parts differs from its source.
     """
     salt = b"" if record.encryption is None else record.encryption.salt
     label = record.encryption and record.encryption.kms_label
-    labels = [label.value] if label else []
+    labels: list[int | str] = [label.value] if label else []
+    if record.manifest is not None and not record.part_count:
+        labels.append("whole")
     unique = origin_of(cluster_id, record.manifest or record.blob or b"", salt, *labels)
     return origin_of(record.size_bytes, crc64)[:HINT_BYTES] + unique[HINT_BYTES:]
 
 
 def cut(whole: list[Segment], start: int, stop: int) -> list[Segment]:
     """Return the segments for bytes ``[start, stop)`` of a stored body."""
-    segments = []
-    for segment in whole:
-        segments.append(replace(segment, start=max(start, 0), stop=min(stop, segment.size_bytes)))
-        start = start - segment.size_bytes
-        stop = stop - segment.size_bytes
-    return [segment for segment in segments if segment.start < segment.stop]
+    return [
+        replace(segment, start=inner_start, stop=inner_stop, crc64=b"")
+        for segment, inner_start, inner_stop in overlaps(whole, start, stop)
+    ]
 
 
 async def range_digest(reader: ObjectReader, whole: list[Segment], start: int) -> RangeDigest:

@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import asdict
 
 from sos.base.packing import pack
+from sos.catalog.schema.extents import lookup_cost
 from sos.catalog.schema.model import (
     BucketRecord,
     EncryptionMode,
@@ -19,9 +20,9 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.store.reading.views import View
 from sos.service.encryption.keys import DataKeys
-from sos.service.ingest.records import parts_of
+from sos.service.ingest.records import parts_of, stored_extents
 from sos.service.mirror.messages import Facts, Inventory
-from sos.service.objects.parts import Segment, stored_crc64, stored_segment
+from sos.service.objects.parts import Segment, segment_of, stored_crc64
 from sos.shared.since import field_defaults, field_levels
 
 _ROWS_MAX: Final = 500  # The objects and parts of a page, which is read on the event loop.
@@ -47,15 +48,14 @@ def read_inventory(
         record = view.visible_object(bucket, name)
         if record is not None and not record.is_marker:
             objects.append(_facts(view, name, record, keys))
-            row_count += 1 + record.part_count
+            row_count += 1 + lookup_cost(record)
         if row_count > _ROWS_MAX:
             return Inventory(objects=tuple(objects), cursor=name)
     return Inventory(objects=tuple(objects), cursor=cursor)
 
 
 def stored_segments(view: View, record: ObjectRecord) -> list[Segment]:
-    parts = [stored_segment(view, part) for part in parts_of(view, record)]
-    return [segment for segment in parts or [stored_segment(view, record)] if segment.size_bytes]
+    return [segment_of(view, extent) for extent in stored_extents(view, record)]
 
 
 def digest(*values: object) -> bytes:

@@ -1,10 +1,11 @@
 """CopyObject. A copy shares the bytes of its source whenever it can.
 
 - Source conditions are evaluated before the destination's. Every failure is a 412, never a 304.
-- Source and destination are resolved at one log index, and the copy shares the source's blob.
-- A multipart source, or a copy that needs a new checksum, is read beforehand. If the source changes
-  before the commit, the copy starts again. The copy of a multipart object has a plain MD5 as its
-  ETag.
+- Source and destination are resolved at one log index, and the copy shares the source's bytes.
+- A multipart source, or a copy that needs a new checksum, is read beforehand, unless the stored
+  digests suffice. If the source changes before the commit, the copy starts again.
+- The copy of a multipart object shares the source's manifest, but shows no parts. It has a plain
+  MD5 as its ETag.
 - A copy that names no encryption keeps that of its source, unless the target bucket has its own
   default.
 - The ACL, the lock and the storage class are never copied.
@@ -18,6 +19,7 @@ from copy import replace
 from functools import partial
 
 from sos.base.errors import BlobLost, Corruption, NotAllowed
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.base.names.snapshot_names import split_window_alias
 from sos.base.timing.clock import Clock
@@ -27,6 +29,7 @@ from sos.catalog.rules.objects.versions import put_quota_refusal
 from sos.catalog.schema.commands import (
     CopyObject,
     NewBytes,
+    SharedParts,
 )
 from sos.catalog.schema.model import BlobRecord, Checksum, Encryption, EncryptionMode, ObjectRecord
 from sos.catalog.schema.results import Rejection, Result
@@ -49,8 +52,15 @@ from sos.service.objects.reader import (
     find_record,
     marker_rejection,
 )
-from sos.service.objects.requests import CopyRequest, FoundObject, ObjectRef, UploadBody
+from sos.service.objects.requests import (
+    CopyRequest,
+    FoundObject,
+    ObjectRef,
+    UploadBody,
+    UploadDigests,
+)
 from sos.service.objects.server_side_copy import Copier
+from sos.service.objects.shared_ranges import find_shared_range, whole_extents
 
 
 class CopyService:
@@ -133,45 +143,51 @@ class CopyService:
         afterwards.
         """
 
-        def without_replicas(view: View) -> BlobRecord | None:
+        def without_replicas(view: View) -> list[BlobRecord]:
             bucket = session.lookups.bucket(view, source.bucket)
             record = None if bucket is None else find_record(view, bucket, source)
-            if record is None or isinstance(record, Rejection) or record.inline:
-                return None  # Apply rejects the copy, or the bytes are in the catalog.
-            return self._reader.record_if_no_replicas(view, record.blob)
+            if record is None or isinstance(record, Rejection):
+                return []  # Apply rejects the copy.
+            return self._reader.without_replicas(view, whole_extents(view, record))
 
-        blob = session.peek(without_replicas) and await session.read(without_replicas)
-        if blob is not None and await self._reader.is_lost(blob):
-            raise BlobLost("no member has the source's bytes")
+        for blob in session.peek(without_replicas) and await session.read(without_replicas):
+            if await self._reader.is_lost(blob):
+                raise BlobLost("no member has the source's bytes")
 
     async def _copy_bytes(
         self, session: CatalogSession, request: CopyRequest, found: FoundObject
     ) -> Result:
-        """Copy the version ``found``. Its bytes are read only for a checksum or a new body."""
+        """Copy the version ``found``. Its bytes are read only for a digest or a new body."""
         found = self._reader.unlock(found, request.source_customer_key)
         record = found.record
         if record.encryption is not None and not request.names_encryption:
             request = session.peek(partial(_with_kept_key, session, request, record.encryption))
-        shares_body = _can_share(record, request.encryption)
-        if shares_body and request.algorithm is None:
+        shares_body = _can_share(record, request.encryption, session.peek(View.level))
+        if shares_body and request.algorithm is None and not record.part_count:
             await self._check_source(session, request.source)
             return await self._propose_share(session, request, record, None)
         if record.manifest is not None and record.size_bytes > OBJECT_BYTES_MAX:
             return Rejection.SOURCE_TOO_LARGE
         if refusal := await self._predict_quota_refusal(session, request, record.size_bytes):
             return refusal
+        algorithm = request.algorithm or record.checksum.algorithm
+        if shares_body and record.encryption is None:
+            shared = await session.peek_or_repair(
+                lambda view: find_shared_range(view, self._reader, record, 0, record.size_bytes)
+            )
+            if shared is None:
+                shares_body = False
+            elif digests := shared.stored_digests(algorithm):
+                return await self._propose_share(session, request, record, digests)
         async with (
             self._copier.slot(record.size_bytes),
             aclosing(self._reader.read(session, found, 0, record.size_bytes)) as chunks,
         ):
-            body = self._copier.body(
-                chunks, record.size_bytes, request.algorithm or record.checksum.algorithm
-            )
+            body = self._copier.body(chunks, record.size_bytes, algorithm)
             if not shares_body:
                 return await self._store_new(session, request, record, body)
-            async for _ in body:
-                continue
-            return await self._propose_share(session, request, record, body.digests().checksum)
+            digests = await body.drain()
+        return await self._propose_share(session, request, record, digests)
 
     async def _store_new(
         self, session: CatalogSession, request: CopyRequest, source: ObjectRecord, body: UploadBody
@@ -213,14 +229,19 @@ class CopyService:
         session: CatalogSession,
         request: CopyRequest,
         source: ObjectRecord,
-        checksum: Checksum | None,
+        digests: UploadDigests | None,
     ) -> Result:
-        """Propose a copy that shares the body and the data key of ``source``."""
+        """Propose a copy that shares the bytes and the data key of ``source``.
+
+        ``digests`` are those of the whole object. Without them, the copy keeps the source's.
+        """
         label = kms_label_of(request.encryption)
         encryption = source.encryption and source.encryption._replace(kms_label=label)
-        return await session.propose(
-            *self._command(request, checksum, source.commit_index, None, encryption)
-        )
+        checksum = None if digests is None else digests.checksum
+        command, attempt = self._command(request, checksum, source.commit_index, None, encryption)
+        if digests is not None and source.manifest is not None:
+            command = replace(command, shared_parts=SharedParts(source.manifest, digests.md5))
+        return await session.propose(command, attempt)
 
     def _command(
         self,
@@ -265,12 +286,12 @@ def _with_kept_key(
     return replace(request, encryption=kept or request.encryption)
 
 
-def _can_share(source: ObjectRecord, wanted: EncryptionRequest | None) -> bool:
+def _can_share(source: ObjectRecord, wanted: EncryptionRequest | None, level: int) -> bool:
     """Return whether a copy can reference the source's body instead of writing a new one.
 
     An SSE-C body is never shared, so that the old customer key cannot decrypt the copy.
     """
-    if source.manifest is not None:
+    if source.part_count and (source.encryption is not None or level < LEVEL_SAFE_DEFAULTS):
         return False
     if source.encryption is None:
         return wanted is None

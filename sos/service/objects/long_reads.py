@@ -21,11 +21,12 @@ from sos.base.errors import Corruption, SosError
 from sos.base.limits import UNLINK_DELAY_S
 from sos.blob.reader import BlobReader
 from sos.blob.rpc.pin_keeper import PinKeeper
+from sos.catalog.schema.extents import overlaps
 from sos.catalog.schema.model import Manifest, UploadId
 from sos.catalog.store.environment import LmdbError
 from sos.catalog.store.reading.views import View
 from sos.service.catalog_access.client import CatalogClient
-from sos.service.objects.parts import Segment, part_at, part_segment
+from sos.service.objects.parts import Segment, part_at, part_segments
 from sos.service.replicas.peers import MemberAddresses
 
 _VIEW_S: Final = 0.25  # An open view stops the reuse of catalog pages.
@@ -44,7 +45,7 @@ class _Watch(Struct):
     manifest: Manifest
     readers: int = 0
     loading: asyncio.Task[None] | None = None  # It fills ``loaded``, and then sets ``pins``.
-    loaded: dict[int, Segment] = {}  # Whole parts, by number.
+    loaded: dict[int, list[Segment]] = {}  # Whole parts, by number.
     pins: PinKeeper | None = None
 
 
@@ -54,15 +55,22 @@ class _WatchedSegments(Struct):
     manifest: Manifest
     start: int
     stop: int
-    find_part: Callable[[int], Awaitable[Segment]]
+    find_part: Callable[[int], Awaitable[list[Segment]]]
     leave: Callable[[], None] | None
+    number: int = 0  # The part that is being read. A copied part can have many segments.
+    segments: list[Segment] = []
 
     async def starting_at(self, position: int) -> Segment | None:
         offset = self.start + position
         if offset >= self.stop:
             return None
         number, start, stop = part_at(self.manifest, offset, self.stop)
-        return replace(await self.find_part(number), start=start, stop=stop)
+        if number != self.number:
+            self.segments = await self.find_part(number)
+            self.number = number
+        for segment, inner_start, inner_stop in overlaps(self.segments, start, stop):
+            return replace(segment, start=inner_start, stop=inner_stop)
+        raise Corruption("a part is shorter than its manifest says")
 
     def release(self) -> None:
         if self.leave is not None:
@@ -115,16 +123,16 @@ class LongReads:
                 return False
         return next(sets, None) is None
 
-    async def _find_part(self, watch: _Watch, number: int) -> Segment:
+    async def _find_part(self, watch: _Watch, number: int) -> list[Segment]:
         """Look a part up in the catalog, or among the parts saved when its object was deleted.
 
         Raises: Unavailable, Corruption.
         """
         if number in watch.loaded:
             return watch.loaded[number]
-        query = partial(part_segment, upload=watch.upload, number=number)
-        if (segment := await self._catalog.peek_or_repair(query)) is not None:
-            return segment
+        query = partial(part_segments, upload=watch.upload, number=number)
+        if (segments := await self._catalog.peek_or_repair(query)) is not None:
+            return segments
         self._renew_view()  # The deletion may be newer than the last renewal.
         self._follow_watches()
         if watch.loading is not None:
@@ -207,10 +215,10 @@ class LongReads:
             if not watch.readers:
                 return
             with suppress(*_CATALOG_ERRORS):  # Only a read that reaches this part fails.
-                if (segment := part_segment(view, watch.upload, number)) is not None:
-                    watch.loaded[number] = segment
-                    if segment.blob is not None:
-                        files += self._members.locate(segment.blob).files(segment.blob.blob)
+                if (segments := part_segments(view, watch.upload, number)) is not None:
+                    watch.loaded[number] = segments
+                    for blob in (segment.blob for segment in segments if segment.blob):
+                        files += self._members.locate(blob).files(blob.blob)
         watch.pins = self._blobs.pin(files)
         watch.pins.begin()
 

@@ -1,7 +1,7 @@
 """Creates, fills, completes, aborts and lists multipart uploads."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from copy import replace
 from functools import partial
@@ -10,6 +10,7 @@ from typing import Final
 from msgspec import Struct
 
 from sos.base.errors import Corruption
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import COMMIT_S_MAX, OBJECT_BYTES_MAX
 from sos.base.timing.clock import Clock, IdSource
 from sos.base.timing.slowdown import Slowdown
@@ -19,10 +20,12 @@ from sos.catalog.rules.objects.multipart import whole_algorithm
 from sos.catalog.rules.objects.versions import lifecycle
 from sos.catalog.schema.buckets.lifecycle import first_abort
 from sos.catalog.schema.commands import AbortUpload, CompleteUpload, CreateUpload, UploadPart
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.model import (
     AccessKeyId,
     BlobRecord,
     BucketRecord,
+    ChecksumAlgorithm,
     Expiry,
     PartRecord,
     Stored,
@@ -45,8 +48,10 @@ from sos.service.objects.requests import (
     ObjectRef,
     PartCopyRequest,
     UploadBody,
+    UploadDigests,
 )
 from sos.service.objects.server_side_copy import Copier
+from sos.service.objects.shared_ranges import CutChecksums, SharedRange, find_shared_range
 
 _PARTS_PER_BATCH: Final = 256  # Parts looked up between two yields to the event loop.
 
@@ -133,15 +138,7 @@ class UploadService:
         ``body``.
         """
         key = self._keys.open(upload.encryption, customer_key)
-
-        def quota_refusal(view: View) -> Rejection | None:
-            bucket = session.lookups.bucket(view, target.bucket)
-            if bucket is None or body.expected_bytes is None:
-                return None
-            return part_quota_refusal(view, bucket, upload.upload, number, body.expected_bytes)
-
-        # The local view may be stale, so a rejection is confirmed after a read barrier.
-        if refusal := session.peek(quota_refusal) and await session.read(quota_refusal):
+        if refusal := await _quota_refusal(session, target, upload, number, body.expected_bytes):
             return refusal
         stored, salt = (body, b"") if key is None else self._encryption.of_part(body, key, number)
         return await self.put_stored_part(
@@ -161,30 +158,41 @@ class UploadService:
     ) -> Result:
         """Like ``put_part``, but store the bytes as they are. Ciphertext comes with its salt."""
         staged = await self._bodies.stage(stored, target.bucket)
-        digests = staged.digests
-        whole = None if whole_algorithm(upload) is None else digests.also or digests.checksum
         while True:
-            command = UploadPart(
-                access_key=target.access_key,
-                bucket=target.bucket,
-                key=target.key,
-                upload=upload.upload,
-                number=number,
-                body=staged.body,
-                md5=digests.md5,
-                modified_ms=self._clock.wall_ms(),
-                sent=digests.checksum if is_checksum_sent else None,
-                whole=whole,
-                salt=salt,
+            command = self._part_command(
+                target, upload, number, staged.digests, is_checksum_sent=is_checksum_sent
             )
-            result = await staged.commit(session, command)
+            result = await staged.commit(session, replace(command, body=staged.body, salt=salt))
             if result is not Rejection.HOLDERS_TOO_FEW or not await staged.restage():
                 return result
+
+    def _part_command(
+        self,
+        target: ObjectRef,
+        upload: UploadRecord,
+        number: int,
+        digests: UploadDigests,
+        *,
+        is_checksum_sent: bool,
+    ) -> UploadPart:
+        """Return the command for a part, still without its bytes."""
+        return UploadPart(
+            access_key=target.access_key,
+            bucket=target.bucket,
+            key=target.key,
+            upload=upload.upload,
+            number=number,
+            body=None,
+            md5=digests.md5,
+            modified_ms=self._clock.wall_ms(),
+            sent=digests.checksum if is_checksum_sent else None,
+            whole=None if whole_algorithm(upload) is None else digests.also or digests.checksum,
+        )
 
     async def copy_part(
         self, session: CatalogSession, request: PartCopyRequest, upload: UploadRecord
     ) -> Result | FoundObject:
-        """Store a range of an object as a part.
+        """Make a range of an object a part. The part shares the stored bytes if it can.
 
         Returns the source's ``FoundObject`` if the range exceeds the source or the maximum part
         size. All bytes come from one version. The source may change before the commit, which is
@@ -192,13 +200,29 @@ class UploadService:
         """
         check_customer_key(upload.encryption, request.customer_key)
         self._bodies.check_space()
+        if upload.encryption is None and session.peek(View.level) >= LEVEL_SAFE_DEFAULTS:
+            result = await self._copy_current(session, request, upload, may_share=True)
+            if result is not Rejection.SOURCE_CHANGED:
+                return result
+        # A key that is overwritten often could make every attempt to share fail.
+        return await self._copy_current(session, request, upload, may_share=False)
+
+    async def _copy_current(
+        self,
+        session: CatalogSession,
+        request: PartCopyRequest,
+        upload: UploadRecord,
+        *,
+        may_share: bool,
+    ) -> Result | FoundObject:
+        """Look the source up and copy it, again if it is replaced while it is read."""
         started = self._clock.monotonic()
         while self._clock.monotonic() - started < self._slowdown.disk_stretched(COMMIT_S_MAX):
             found = await self._reader.find(session, request.source, with_body=True)
             if isinstance(found, Rejection):
                 return SOURCE_REJECTIONS.get(found, found)
             try:
-                return await self._copy_part(session, request, upload, found)
+                return await self._copy_part(session, request, upload, found, may_share=may_share)
             except Corruption:
                 if not await self._reader.was_replaced(session, request.source, found):
                     raise
@@ -210,36 +234,66 @@ class UploadService:
         request: PartCopyRequest,
         upload: UploadRecord,
         found: FoundObject,
+        *,
+        may_share: bool,
     ) -> Result | FoundObject:
-        if found.record.is_marker:
+        record = found.record
+        if record.is_marker:
             return marker_rejection(request.source)
         found = self._reader.unlock(found, request.source_customer_key)
         condition = without_future(request.source_condition, self._clock.wall_ms())
-        if not source_allows(condition, found.record):
+        if not source_allows(condition, record):
             return Rejection.SOURCE_PRECONDITION_FAILED
-        size_bytes = found.record.size_bytes
-        start, stop = request.span or (0, size_bytes)
-        if stop > size_bytes or stop - start > OBJECT_BYTES_MAX:
+        start, stop = request.span or (0, record.size_bytes)
+        if stop > record.size_bytes or stop - start > OBJECT_BYTES_MAX:
             return found
-        algorithm = upload.algorithm or whole_algorithm(upload)
-        assert algorithm is not None, "an upload without an algorithm has a FULL_OBJECT checksum"
-        async with (
-            self._copier.slot(stop - start),
-            aclosing(self._reader.read(session, found, start, stop)) as chunks,
-        ):
-            body = self._copier.body(chunks, stop - start, algorithm)
-            result = await self.put_part(
-                session,
-                request.target,
-                upload,
-                request.number,
-                body,
-                is_checksum_sent=upload.composite,
-                customer_key=request.customer_key,
+        shared = None
+        if may_share and record.encryption is None:
+            shared = await session.peek_or_repair(
+                lambda view: find_shared_range(view, self._reader, record, start, stop)
             )
+        async with aclosing(self._reader.read(session, found, start, stop)) as chunks:
+            if shared is not None and shared.fits_part(request.number):
+                result = await self._share_part(session, request, upload, shared, chunks)
+            else:
+                async with self._copier.slot(stop - start):
+                    result = await self.put_part(
+                        session,
+                        request.target,
+                        upload,
+                        request.number,
+                        self._copier.body(chunks, stop - start, _part_algorithm(upload)),
+                        is_checksum_sent=upload.composite,
+                        customer_key=request.customer_key,
+                    )
         if isinstance(result, Stored) and found.is_versioned:
-            return replace(result, source_version=found.record.version)
+            return replace(result, source_version=record.version)
         return result
+
+    async def _share_part(
+        self,
+        session: CatalogSession,
+        request: PartCopyRequest,
+        upload: UploadRecord,
+        shared: SharedRange,
+        chunks: AsyncIterator[memoryview],
+    ) -> Result:
+        """Propose a part that references ``shared``. ``chunks`` is read only for the digests."""
+        target = request.target
+        algorithm = _part_algorithm(upload)
+        checksums = CutChecksums(shared.extents)
+        digests = shared.stored_digests(algorithm)
+        if digests is None:
+            size_bytes = shared.size_bytes
+            if refusal := await _quota_refusal(session, target, upload, request.number, size_bytes):
+                return refusal
+            async with self._copier.slot(size_bytes):
+                body = self._copier.body(checksums.observe(chunks), size_bytes, algorithm)
+                digests = await body.drain()
+        command = self._part_command(
+            target, upload, request.number, digests, is_checksum_sent=upload.composite
+        )
+        return await session.propose(replace(command, extents=checksums.extents()))
 
     async def complete(self, session: CatalogSession, request: CompleteRequest) -> Result:
         """Return ``Stored``. After ``PartRefused`` or a rejection, the upload is unchanged."""
@@ -272,26 +326,22 @@ class UploadService:
             numbers = [part.number for part in request.parts[start : start + _PARTS_PER_BATCH]]
             query = partial(self._parts_without_replicas, upload=request.upload, numbers=numbers)
             if session.peek(query):
-                for number, blob in (await session.read(query)).items():
+                for number, blob in await session.read(query):
                     if await self._reader.is_lost(blob):
                         return number
         return None
 
     def _parts_without_replicas(
         self, view: View, *, upload: UploadId, numbers: Sequence[int]
-    ) -> dict[int, BlobRecord]:
+    ) -> list[tuple[int, BlobRecord]]:
         if view.upload(upload) is None:
-            return {}  # Apply rejects the command, or repeats its earlier result.
-        found = {}
-        for number in numbers:
-            part = view.part(upload, number)
-            if (
-                part
-                and not part.inline
-                and (blob := self._reader.record_if_no_replicas(view, part.blob))
-            ):
-                found[number] = blob
-        return found
+            return []  # Apply rejects the command, or repeats its earlier result.
+        parts = filter(None, (view.part(upload, number) for number in numbers))
+        return [
+            (part.number, blob)
+            for part in parts
+            for blob in self._reader.without_replicas(view, extents_of(part))
+        ]
 
     async def abort(self, session: CatalogSession, target: ObjectRef, upload: UploadId) -> Result:
         """Delete the upload and its parts."""
@@ -370,6 +420,31 @@ class UploadService:
             return Rejection.NO_SUCH_BUCKET if record is None else query(view, record)
 
         return await session.read(in_bucket)
+
+
+def _part_algorithm(upload: UploadRecord) -> ChecksumAlgorithm:
+    algorithm = upload.algorithm or whole_algorithm(upload)
+    assert algorithm is not None, "an upload without an algorithm has a FULL_OBJECT checksum"
+    return algorithm
+
+
+async def _quota_refusal(
+    session: CatalogSession,
+    target: ObjectRef,
+    upload: UploadRecord,
+    number: int,
+    size_bytes: int | None,
+) -> Rejection | None:
+    """Check the quota before the bytes of a part are read."""
+
+    def query(view: View) -> Rejection | None:
+        bucket = session.lookups.bucket(view, target.bucket)
+        if bucket is None or size_bytes is None:
+            return None
+        return part_quota_refusal(view, bucket, upload.upload, number, size_bytes)
+
+    # The local view may be stale, so a rejection is confirmed after a read barrier.
+    return session.peek(query) and await session.read(query)
 
 
 def _find(

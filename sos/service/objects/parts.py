@@ -1,7 +1,7 @@
 """Reads multipart objects: maps a byte range to parts, and streams those parts in order."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from copy import replace
 from itertools import accumulate
 from typing import TYPE_CHECKING, Protocol, Self
@@ -10,12 +10,12 @@ from msgspec import Struct
 
 from sos.base.checksum import combine_crc64nvme, crc64nvme
 from sos.base.errors import Corruption
+from sos.catalog.schema.extents import extents_of, overlaps
 from sos.catalog.schema.model import (
     BlobRecord,
     Checksum,
+    Extent,
     Manifest,
-    ObjectRecord,
-    PartRecord,
     UploadId,
 )
 from sos.catalog.store.reading.views import View
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
 
 class Segment(Struct, frozen=True):
-    """Bytes ``[start, stop)`` of one part.
+    """Bytes ``[start, stop)`` of one stored body.
 
-    An inline part has ``data``. Any other part has the record of its ``blob``.
+    An inline body has ``data``. Any other has the record of its ``blob``.
     ``size_bytes`` is the size of that body. If the part has a ``salt``, the body is ciphertext,
     while ``start`` and ``stop`` still count plaintext.
     """
@@ -39,6 +39,7 @@ class Segment(Struct, frozen=True):
     size_bytes: int
     number: int = 0
     salt: bytes = b""
+    crc64: bytes = b""  # See ``Extent.crc64``.
 
 
 class PartSpan(Struct, frozen=True):
@@ -75,49 +76,69 @@ def part_at(manifest: Manifest, start: int, stop: int) -> tuple[int, int, int]:
     return manifest.numbers[at], start - begin, min(manifest.ends[at], stop) - begin
 
 
+def part_ranges(manifest: Manifest, start: int, stop: int) -> Iterator[tuple[int, int, int]]:
+    """Yield what ``part_at`` returns, for each part of ``[start, stop)``."""
+    while start < stop:
+        number, part_start, part_stop = part_at(manifest, start, stop)
+        yield number, part_start, part_stop
+        start += part_stop - part_start
+
+
 def find_segments(
     view: View, upload: UploadId, manifest: Manifest, start: int, stop: int
 ) -> list[Segment] | None:
     """Map bytes ``[start, stop)`` of an object to segments. Returns None if the object is gone."""
     segments: list[Segment] = []
-    while start < stop:
-        number, part_start, part_stop = part_at(manifest, start, stop)
-        if (segment := part_segment(view, upload, number)) is None:
+    for number, part_start, part_stop in part_ranges(manifest, start, stop):
+        if (found := part_segments(view, upload, number, part_start, part_stop)) is None:
             return None
-        segments.append(replace(segment, start=part_start, stop=part_stop))
-        start += part_stop - part_start
+        segments += found
     return segments
 
 
-def part_segment(view: View, upload: UploadId, number: int) -> Segment | None:
-    """Return all stored bytes of a part, or None if it is gone or empty. Raises: Corruption."""
+def part_segments(
+    view: View, upload: UploadId, number: int, start: int = 0, stop: int | None = None
+) -> list[Segment] | None:
+    """Map a range of a part to segments. Returns None if the part is gone. Raises: Corruption."""
     part = view.part(upload, number)
-    if part is None or part.blob is None:
+    if part is None:
         return None
-    return replace(stored_segment(view, part), number=number, salt=part.salt)
+    if stop is None:
+        stop = part.size_bytes
+    elif stop > part.size_bytes:
+        raise Corruption("a part is shorter than its manifest says")
+    return [
+        replace(
+            segment_of(view, extent),
+            start=inner_start,
+            stop=inner_stop,
+            number=number,
+            salt=part.salt,
+            crc64=b"",
+        )
+        for extent, inner_start, inner_stop in overlaps(extents_of(part), start, stop)
+    ]
 
 
-def stored_segment(view: View, owner: ObjectRecord | PartRecord) -> Segment:
-    """Return all stored bytes of a part, or of an object without parts. Raises: Corruption."""
-    if owner.blob is None:
-        return Segment(0, 0, b"", None, 0)
-    if owner.inline:
-        data = view.inline_body(owner.blob)
-        if data is not None:
-            return Segment(0, len(data), data, None, len(data))
-    elif (blob := view.blob_file(owner.blob)) is not None:
-        return Segment(0, blob.size_bytes, None, blob, blob.size_bytes)
-    raise Corruption(f"the blob {owner.blob.hex()} has no row")
+def segment_of(view: View, extent: Extent) -> Segment:
+    """Look up the body of an extent. Raises: Corruption."""
+    if extent.inline:
+        if (data := view.inline_body(extent.blob)) is not None:
+            return Segment(extent.start, extent.stop, data, None, len(data))
+    elif (blob := view.blob_file(extent.blob)) is not None:
+        return Segment(extent.start, extent.stop, None, blob, blob.size_bytes, crc64=extent.crc64)
+    raise Corruption(f"the blob {extent.blob.hex()} has no row")
 
 
 def stored_crc64(segments: Sequence[Segment]) -> bytes:
-    """Return the CRC64NVME of whole stored segments, without reading a file."""
+    """Return the CRC64NVME of segments from ``segment_of``, without reading a file."""
     total = 0
-    for body in segments:
-        if body.blob is None:
-            total = crc64nvme(body.data or b"", total)
+    for segment in segments:
+        if segment.blob is None:
+            total = crc64nvme((segment.data or b"")[segment.start : segment.stop], total)
         else:
-            total = combine_crc64nvme(total, int.from_bytes(body.blob.crc64), body.size_bytes)
+            crc = int.from_bytes(segment.crc64 or segment.blob.crc64)
+            total = combine_crc64nvme(total, crc, segment.stop - segment.start)
     return total.to_bytes(8)
 
 

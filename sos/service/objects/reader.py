@@ -3,7 +3,7 @@
 CopyObject and UploadPartCopy also read their source through this module.
 """
 
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from copy import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -14,9 +14,9 @@ from sos.catalog.rules.trusted_time import enforced_lock
 from sos.catalog.schema.buckets.lifecycle import first_expiry
 from sos.catalog.schema.model import (
     NULL_VERSION,
-    BlobId,
     BlobRecord,
     BucketRecord,
+    Extent,
     ObjectRecord,
     PartRecord,
     UploadId,
@@ -107,7 +107,7 @@ class ObjectReader:
             if bucket.configured and target.version is None:
                 rules = lifecycle(view, bucket)
                 found = replace(found, expiry=first_expiry(rules, target.key, record))
-            if part_number is None or record.manifest is None:
+            if part_number is None or record.manifest is None or not record.part_count:
                 return found
             return replace(found, span=find_span(view, record.manifest, part_number))
 
@@ -129,10 +129,14 @@ class ObjectReader:
         holders, stripe = self._members.locate(blob)
         return FoundObject(record, None, blob.crc64, holders, stripe=stripe)
 
-    def record_if_no_replicas(self, view: View, blob: BlobId | None) -> BlobRecord | None:
-        """Return the record of a blob file if the catalog lists too few holders to read it."""
-        record = None if blob is None else view.blob_file(blob)
-        return record if record is not None and self._members.is_lost(record) else None
+    def lacks_replicas(self, blob: BlobRecord) -> bool:
+        """Whether the catalog lists too few holders to read a blob file."""
+        return self._members.is_lost(blob)
+
+    def without_replicas(self, view: View, extents: Iterable[Extent]) -> list[BlobRecord]:
+        """Return the blob files of ``extents`` that lack replicas."""
+        blobs = (view.blob_file(extent.blob) for extent in extents if not extent.inline)
+        return [blob for blob in blobs if blob is not None and self.lacks_replicas(blob)]
 
     async def is_lost(self, record: BlobRecord) -> bool:
         """Whether a blob that has no listed replica is also missing from the local disk.
@@ -315,7 +319,7 @@ class ObjectReader:
         The list is empty if the object has no parts or has been deleted.
         """
         manifest = found.record.manifest
-        if manifest is None:
+        if manifest is None or not found.record.part_count:
             return []
         return session.peek(lambda view: [*view.parts(manifest, after, limit).values()])
 

@@ -88,6 +88,12 @@ class CopiedBody:
         """Read all bytes. Use this only for a body that is known to be small."""
         return b"".join([chunk async for chunk in self])
 
+    async def drain(self) -> UploadDigests:
+        """Read all bytes only for their digests."""
+        async for _ in self:
+            continue
+        return self.digests()
+
     def digests(self) -> UploadDigests:
         """Return the digests. The body must have been read to its end."""
         checksum = Checksum(algorithm=self._algorithm, digest=self._running.digest())

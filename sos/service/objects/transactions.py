@@ -34,6 +34,7 @@ from sos.service.encryption.streams import BodyEncryption
 from sos.service.objects.bodies import BodyStore, StagedBlob
 from sos.service.objects.reader import ObjectReader
 from sos.service.objects.requests import UploadBody, UploadDigests
+from sos.service.objects.shared_ranges import whole_extents
 from sos.service.objects.transaction_requests import PutData, Step, TransactionRequest
 
 _DIGEST_BYTES: Final = 16
@@ -198,9 +199,8 @@ class TransactionService:
             records = [view.object(bucket.bucket_id, key) for key in sources]
             states = (find_earlier(view, bucket, undo) for undo in undos)
             records += [state.record for state in states if isinstance(state, EarlierState)]
-            files = (record.blob for record in records if record and not record.inline)
-            found = (self._reader.record_if_no_replicas(view, blob) for blob in files)
-            return [blob for blob in found if blob is not None]
+            extents = (e for record in records if record for e in whole_extents(view, record))
+            return self._reader.without_replicas(view, extents)
 
         if session.peek(without_replicas):
             for blob in await session.read_unauthorized(without_replicas):

@@ -15,6 +15,7 @@ from sos.catalog.schema.commands import ListedPart
 from sos.catalog.schema.model import (
     ALWAYS,
     AccessKeyId,
+    ChecksumAlgorithm,
     CopySourceCondition,
     Stored,
     StoredHeaders,
@@ -185,9 +186,10 @@ def test_source_overwritten_during_a_copy_is_not_called_damaged(
 ) -> None:
     """The source's parts are released between the read of its row and the read of the parts."""
     assert isinstance(upload(run.ask, _OBJECT), Stored)
-    upload_id = run.ask(_begin)
+    algorithm = ChecksumAlgorithm.CRC32  # No such checksum is stored, so the source is read.
 
     async def copy(cases: Services) -> Any:
+        session = cases.sessions.internal()
         plain = cases.reader.open
 
         async def late(session: Any, found: Any, start: int, stop: int) -> Any:
@@ -199,8 +201,12 @@ def test_source_overwritten_during_a_copy_is_not_called_damaged(
 
         monkeypatch.setattr(cases.reader, "open", late)
         if into == "object":
-            return await _copy(cases)
-        record: Any = await cases.uploads.find(cases.sessions.internal(), _UPLOADED, upload_id)
+            whole = CopyRequest(target=_UPLOADED, source=_OBJECT, headers=None, algorithm=algorithm)
+            return await cases.copies.copy(session, whole)
+        created: Any = await cases.uploads.create(
+            session, CreateUploadRequest(_UPLOADED, StoredHeaders(), algorithm, composite=False)
+        )
+        record: Any = await cases.uploads.find(session, _UPLOADED, created.upload)
         request = PartCopyRequest(
             target=_UPLOADED,
             number=2,
@@ -208,7 +214,7 @@ def test_source_overwritten_during_a_copy_is_not_called_damaged(
             span=None,
             source_condition=CopySourceCondition(),
         )
-        return await cases.uploads.copy_part(cases.sessions.internal(), request, record)
+        return await cases.uploads.copy_part(session, request, record)
 
     assert run.ask(copy).etag == etag_of(_DATA)
 

@@ -863,7 +863,7 @@ MUTANTS: Final = (
                 "decide_complete_upload",
                 "listed",
                 "parts",
-                within="if ...: change.references.release(part.blob)",
+                within="if ...: change.references.release_part(part)",
             )
         ],
         tests={
@@ -935,7 +935,7 @@ MUTANTS: Final = (
         name="M58",
         bug="A copy shares the ciphertext of its source, but not its data key.",
         promises=("P7",),
-        edits=[Edit("_bytes_of_copy", "_has_same_key(...)", "True")],
+        edits=[Edit("_shared_bytes", "_has_same_key(...)", "True")],
         tests={
             "unit": ["test_copy_shares_a_body_only_with_its_data_key"],
             "integration": ["test_copy_between_any_two_modes_returns_the_same_bytes"],
@@ -2004,5 +2004,15 @@ MUTANTS: Final = (
         promises=("P45",),
         edits=[Edit("find_denied_readers", "found[:_NAMED_MAX]", "[]")],
         tests={"integration": [f"{_COPIES}[fork]"]},
+    ),
+    Mutant(
+        name="M183",
+        bug="A copied part shares a blob that has lost its last reference.",
+        promises=("P13",),
+        edits=[Edit("_may_take_extents", "is_referenced(view, extent)", "True")],
+        tests={
+            "unit": ["test_body_without_references_is_not_shared"],
+            "sim": ["test_source_collected_before_the_commit_is_not_shared"],
+        },
     ),
 )

@@ -18,6 +18,8 @@ from sos.catalog.schema.model import (
     BucketRecord,
     Checksum,
     ChecksumAlgorithm,
+    Extent,
+    InlineBody,
     Quota,
     StoredHeaders,
     UploadId,
@@ -39,6 +41,29 @@ from tests.support.samples.catalog import (
 
 NOW = 1_760_000_000_000
 CRC = Checksum(algorithm=ChecksumAlgorithm.CRC64NVME, digest=bytes(8))
+
+
+def extent_of(body, start=0, stop=None):
+    is_inline = isinstance(body, InlineBody)
+    size_bytes = len(body.data) if is_inline else body.size_bytes
+    return Extent(body.blob, is_inline, size_bytes, start, stop or size_bytes, b"crc64crc")
+
+
+def shared_part(upload, number, *extents):
+    """Return the command for a copied part of the key "k"."""
+    return UploadPart(
+        access_key=ROOT,
+        bucket="bucket",
+        key="k",
+        upload=upload,
+        number=number,
+        body=None,
+        md5=number.to_bytes(16, "big"),
+        modified_ms=NOW,
+        sent=None,
+        whole=CRC,
+        extents=extents,
+    )
 
 
 @dataclass

@@ -11,6 +11,7 @@ A fork replaces nothing, so it shares lost objects like all others.
 from sos.catalog.redundancy import Redundancy
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.model import BlobId, ObjectRecord
 from sos.catalog.schema.snapshots.bucket_tasks import LostObject
 
@@ -37,11 +38,11 @@ class Losses:
         return LostObject(key=key, is_kept=is_kept)
 
     def _is_lost(self, record: ObjectRecord) -> bool:
-        if record.manifest is None:
-            return not record.inline and self._is_blob_lost(record.blob)
-        parts = self._view.parts(record.manifest).values()
-        return any(self._is_blob_lost(part.blob) for part in parts if not part.inline)
+        manifest = record.manifest
+        owners = [record] if manifest is None else self._view.parts(manifest).values()
+        extents = (extent for owner in owners for extent in extents_of(owner))
+        return any(self._is_blob_lost(extent.blob) for extent in extents if not extent.inline)
 
-    def _is_blob_lost(self, blob: BlobId | None) -> bool:
-        record = None if blob is None else self._view.blob_file(blob)
+    def _is_blob_lost(self, blob: BlobId) -> bool:
+        record = self._view.blob_file(blob)
         return record is not None and self.redundancy.of(record.scheme).is_lost(record.nodes)

@@ -27,6 +27,7 @@ from sos.catalog.rules.mirror.settings import with_settings
 from sos.catalog.rules.objects.versions import BucketChange, as_new_version
 from sos.catalog.rules.view import CatalogView, PutBucket, Write
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.extents import lookup_cost
 from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord, Versioning
@@ -79,7 +80,7 @@ def _changed_keys(
             continue
         records = view.object(bucket_id, span.key), view.object_at(bucket_id, span.key, since)
         batch.append(Difference(span.key, *records))
-        part_count += sum(record.part_count for record in records if record is not None)
+        part_count += sum(lookup_cost(record) for record in records if record is not None)
         if part_count >= parts_max:
             return batch, cursor
     return batch, spans[-1][0] if len(spans) == STEP_ROWS_MAX else b""

@@ -2,7 +2,7 @@
 
 A part references a blob as an object does, and belongs to its upload. Completing an upload moves no
 bytes: the object's record names the upload, and a manifest gives the offset of each part. Versions
-share parts only by sharing a whole manifest.
+share parts by sharing a whole manifest. A copied part references the blobs of its source.
 
 An upload id starts with its log position, so ids sort by creation. It is valid only for its own
 bucket and key. If a part is uploaded twice, the later log entry wins.
@@ -26,6 +26,7 @@ An Abort succeeds and deletes nothing.
 
 import hashlib
 from collections.abc import Callable
+from copy import replace
 from typing import Final
 
 from msgspec import Struct
@@ -40,7 +41,13 @@ from sos.base.checksum import (
     xxhash64,
     xxhash128,
 )
-from sos.base.limits import FINISHED_UPLOAD_MS, MULTIPART_BYTES_MAX, PART_BYTES_MIN, PARTS_MAX
+from sos.base.limits import (
+    FINISHED_UPLOAD_MS,
+    MULTIPART_BYTES_MAX,
+    PART_BYTES_MIN,
+    PART_EXTENTS_MAX,
+    PARTS_MAX,
+)
 from sos.base.packing import pack
 from sos.catalog.rules.buckets.bucket import authorized_bucket, recounted
 from sos.catalog.rules.buckets.encryption_default import (
@@ -51,7 +58,7 @@ from sos.catalog.rules.buckets.quota import part_quota_refusal
 from sos.catalog.rules.objects.conditions import write_refusal
 from sos.catalog.rules.objects.versions import BucketChange, lifecycle, lock_refusal, stored
 from sos.catalog.rules.registry import rule_for
-from sos.catalog.rules.replicas.blob import References, decide_body, size_of
+from sos.catalog.rules.replicas.blob import References, decide_body, is_referenced, size_of
 from sos.catalog.rules.security.access_keys import account_in, ownership_refusal
 from sos.catalog.rules.security.master_keys import master_key_refusal
 from sos.catalog.rules.view import (
@@ -75,12 +82,14 @@ from sos.catalog.schema.commands import (
     UploadPart,
     listed_fields,
 )
+from sos.catalog.schema.extents import pack_extents
 from sos.catalog.schema.feed.changes import Cause
 from sos.catalog.schema.model import (
     AccountId,
     BucketRecord,
     Checksum,
     ChecksumAlgorithm,
+    Extent,
     FinishedUpload,
     InlineBody,
     Manifest,
@@ -167,15 +176,11 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
     body_writes = decide_body(view, body, command.bucket)
     if isinstance(body_writes, Rejection):
         return Decision(body_writes)
-    size_bytes = size_of(body, is_encrypted=is_encrypted)
-    refusal = part_quota_refusal(view, bucket, upload.upload, command.number, size_bytes)
-    if refusal is not None:
-        return Decision(refusal)
     record = PartRecord(
         number=command.number,
         blob=None if body is None else body.blob,
         inline=isinstance(body, InlineBody),
-        size_bytes=size_bytes,
+        size_bytes=size_of(body, is_encrypted=is_encrypted),
         md5=command.md5,
         modified_ms=command.modified_ms,
         sent=command.sent,
@@ -183,10 +188,19 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
         salt=command.salt,
     )
     references = References(view)
+    if command.extents:
+        if not _may_take_extents(view, command):
+            return Decision(Rejection.SOURCE_CHANGED)
+        record = _with_extents(record, command.extents)
+        for extent in command.extents:
+            references.take(extent.blob)
+    refusal = part_quota_refusal(view, bucket, upload.upload, command.number, record.size_bytes)
+    if refusal is not None:
+        return Decision(refusal)
     before = view.get(PARTS, (upload.upload, command.number))
     change_bytes = record.size_bytes
     if before is not None:
-        references.release(before.blob)
+        references.release_part(before)
         change_bytes -= before.size_bytes
     checksum = record.sent or record.whole
     assert checksum is not None, "the part has no checksum"
@@ -205,6 +219,21 @@ def decide_upload_part(view: CatalogView, command: UploadPart, position: Positio
         CountPart(upload, record.number, change_bytes),
     ]
     return Decision(result, writes)
+
+
+def _may_take_extents(view: CatalogView, command: UploadPart) -> bool:
+    if command.body is not None or command.salt or len(command.extents) > PART_EXTENTS_MAX:
+        return False
+    return all(is_referenced(view, extent) for extent in command.extents)
+
+
+def _with_extents(part: PartRecord, extents: tuple[Extent, ...]) -> PartRecord:
+    """Return a copied part. One whole body is recorded as if it had been uploaded."""
+    first = extents[0]
+    size_bytes = sum(extent.stop - extent.start for extent in extents)
+    if len(extents) == 1 and size_bytes == first.size_bytes:
+        return replace(part, size_bytes=size_bytes, blob=first.blob, inline=first.inline)
+    return replace(part, size_bytes=size_bytes, packed_extents=pack_extents(extents))
 
 
 def whole_algorithm(upload: UploadRecord) -> ChecksumAlgorithm | None:
@@ -314,7 +343,7 @@ def decide_complete_upload(
     parts = first | view.parts(upload.upload, after=max(first))
     for number, part in parts.items():
         if number not in listed:
-            change.references.release(part.blob)
+            change.references.release_part(part)
     writes: list[Write] = [
         PutRow(MANIFESTS, upload.upload, assembled.manifest, is_new=True),
         *(DeleteRow(PARTS, (upload.upload, number)) for number in parts if number not in listed),

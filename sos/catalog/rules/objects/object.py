@@ -50,6 +50,7 @@ from sos.catalog.schema.model import (
     InlineBody,
     ObjectLock,
     ObjectRecord,
+    UploadId,
     Versioning,
     VersionNumber,
     WriteCondition,
@@ -102,7 +103,7 @@ def decide_put_object(view: CatalogView, command: PutObject, position: Position)
 
 @rule_for(CopyObject)
 def decide_copy_object(view: CatalogView, command: CopyObject, position: Position) -> Decision:
-    """Make a key share the blob of the source version."""
+    """Make a key share the blob or the manifest of the source version."""
     bucket = authorized_bucket(view, command)
     if isinstance(bucket, Rejection):
         return Decision(bucket)
@@ -139,6 +140,7 @@ def decide_copy_object(view: CatalogView, command: CopyObject, position: Positio
             redirect_location=command.redirect_location,
         ),
         commit_index=position.index,
+        manifest=bytes_of_copy.manifest,
         tags=source.tags if command.tags is None else command.tags,
         acl=command.acl,
         owner=owner_of_object(view, bucket, command.access_key, command.acl),
@@ -162,6 +164,7 @@ class _BytesOfCopy(Struct, frozen=True):
     etag: str
     md5: bytes
     body_writes: list[Write]
+    manifest: UploadId | None = None
 
 
 def _bytes_of_copy(
@@ -169,10 +172,10 @@ def _bytes_of_copy(
 ) -> _BytesOfCopy | Rejection:
     new = command.new
     if new is None:
-        if source.manifest is not None or not _has_same_key(command.encryption, source.encryption):
-            return Rejection.SOURCE_IN_PARTS
-        change.references.take(source.blob)
-        return _BytesOfCopy(source.blob, source.inline, source.etag, source.md5, [])
+        shared = _shared_bytes(command, source)
+        if not isinstance(shared, Rejection):
+            change.references.share(source)
+        return shared
     size_bytes = size_of(new.body, is_encrypted=command.encryption is not None)
     if command.checksum is None or size_bytes != source.size_bytes:
         return Rejection.SOURCE_CHANGED
@@ -181,6 +184,22 @@ def _bytes_of_copy(
         return body_writes
     blob = None if new.body is None else new.body.blob
     return _BytesOfCopy(blob, isinstance(new.body, InlineBody), new.md5.hex(), new.md5, body_writes)
+
+
+def _shared_bytes(command: CopyObject, source: ObjectRecord) -> _BytesOfCopy | Rejection:
+    if not _has_same_key(command.encryption, source.encryption):
+        return Rejection.SOURCE_IN_PARTS
+    if not source.part_count:
+        return _BytesOfCopy(
+            source.blob, source.inline, source.etag, source.md5, [], source.manifest
+        )
+    parts = command.shared_parts
+    # A mirror or a restore stores a copy as one body, which it cannot make of encrypted parts.
+    if parts is None or command.checksum is None or source.encryption is not None:
+        return Rejection.SOURCE_IN_PARTS
+    if parts.manifest != source.manifest:
+        return Rejection.SOURCE_CHANGED
+    return _BytesOfCopy(None, False, parts.md5.hex(), parts.md5, [], parts.manifest)
 
 
 def _has_same_key(copy: Encryption | None, source: Encryption | None) -> bool:

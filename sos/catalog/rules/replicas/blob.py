@@ -28,14 +28,17 @@ from sos.catalog.rules.view import (
     Write,
 )
 from sos.catalog.schema.commands import Position, RaiseGcWatermark, ReportHolders
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.mirroring.mirrors import destination_of
 from sos.catalog.schema.model import (
     BlobBody,
     BlobId,
     BlobRecord,
     Body,
+    Extent,
     InlineBody,
     ObjectRecord,
+    PartRecord,
     UploadId,
 )
 from sos.catalog.schema.replicas.erasure_tables import EXEMPT_BUCKETS
@@ -123,6 +126,18 @@ def decide_body(view: CatalogView, body: Body | None, bucket: str) -> Rejection 
     return decide_new_blob(view, body, bucket)
 
 
+def is_referenced(view: CatalogView, extent: Extent) -> bool:
+    """Return whether an extent lies within a body that is still referenced.
+
+    A body loses its row with its last reference, and nodes may already have unlinked its files.
+    """
+    record = view.blob(extent.blob)
+    if record is None or record.parent is not None:
+        return False
+    is_same = (record.inline, record.size_bytes) == (extent.inline, extent.size_bytes)
+    return is_same and 0 <= extent.start < extent.stop <= extent.size_bytes
+
+
 def size_of(body: Body | None, *, is_encrypted: bool = False) -> int:
     """Return the size of a body's plaintext in bytes."""
     if body is None:
@@ -154,6 +169,13 @@ class References:
         """Remove a reference. None stands for an empty object."""
         if blob is not None:
             self._deltas[blob] = self._deltas.get(blob, 0) - 1
+
+    def release_part(self, part: PartRecord) -> int:
+        """Remove all references of a part, and return their number."""
+        extents = extents_of(part)
+        for extent in extents:
+            self.release(extent.blob)
+        return len(extents)
 
     def share(self, record: ObjectRecord) -> None:
         """Add a reference to the blob or the manifest of a version that is not released yet."""

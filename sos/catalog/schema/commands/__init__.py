@@ -77,6 +77,7 @@ from sos.catalog.schema.commands.objects import (
     PutObjectLock,
     PutObjectTags,
     SeenSource,
+    SharedParts,
 )
 from sos.catalog.schema.commands.uploads import (
     AbortUpload,
@@ -168,6 +169,7 @@ __all__ = [
     "SetKeyLimits",
     "SetLifecycleProgress",
     "SetVersioning",
+    "SharedParts",
     "SnapshotWrite",
     "UploadPart",
     "WholeContent",

@@ -57,6 +57,13 @@ class NewBytes(Struct, frozen=True, kw_only=True):
     md5: Md5
 
 
+class SharedParts(NamedTuple):
+    """The manifest of a multipart source, and the MD5 of its bytes, whose hex form is the ETag."""
+
+    manifest: UploadId
+    md5: Md5
+
+
 class SeenSource(NamedTuple):
     """The tags and ACL that authorized a copy. They can change without a new source version."""
 
@@ -74,8 +81,10 @@ class CopyObject(Struct, frozen=True, kw_only=True):
       the source differs from ``seen_source``.
     - ``changes_something`` allows a copy onto itself. S3 requires the REPLACE directive, a storage
       class, a checksum algorithm, a source version or If-Match for that.
-    - ``new`` holds the bytes of the source, rewritten as one body. That is needed for a multipart
-      source, and to encrypt or decrypt.
+    - ``new`` holds the bytes of the source, rewritten as one body. That is needed to encrypt or
+      decrypt, and for an encrypted multipart source.
+    - ``shared_parts`` lets the copy share the parts of a multipart source. The copy shows no parts,
+      so it also needs a ``checksum`` of the whole object.
     - ``encryption`` is that of the copy. Without ``new``, it holds the data key of the source.
     """
 
@@ -104,6 +113,7 @@ class CopyObject(Struct, frozen=True, kw_only=True):
     encryption: Encryption | None = None
     reads_window: bool = False  # ``source_bucket`` is the alias of a state in a history window.
     redirect_location: str | None = None  # That of the source, or in ``headers``, is ignored.
+    shared_parts: Annotated[SharedParts | None, Since(LEVEL_SAFE_DEFAULTS)] = None
 
 
 @footprint(own_key)

@@ -4,6 +4,7 @@ from typing import Annotated, Final
 
 from msgspec import Struct
 
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.catalog.schema.fields import (
     BucketName,
     Md5,
@@ -22,11 +23,13 @@ from sos.catalog.schema.model import (
     Checksum,
     ChecksumAlgorithm,
     Encryption,
+    Extent,
     ObjectLock,
     StoredHeaders,
     UploadId,
     WriteCondition,
 )
+from sos.shared.since import Since
 
 
 @footprint(no_keys)
@@ -64,6 +67,8 @@ class UploadPart(Struct, frozen=True, kw_only=True):
     whole: PartChecksum | None
     access_epoch: int = 0
     salt: bytes = b""  # Empty unless the upload is encrypted.
+    # In place of ``body``, stored bytes to share. Apply returns SOURCE_CHANGED if any are gone.
+    extents: Annotated[tuple[Extent, ...], Since(LEVEL_SAFE_DEFAULTS)] = ()
 
 
 class ListedPart(Struct, frozen=True, kw_only=True):

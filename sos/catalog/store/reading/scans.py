@@ -11,6 +11,7 @@ from sos.base.errors import CorruptRow
 from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records, upload_records
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.model import (
     BlobId,
     ObjectRecord,
@@ -106,7 +107,8 @@ def uploads_with(
     found = set()
     start = after + b"\x00" if after else keys.PART
     for number, (row_key, value) in enumerate(reader.scan_rows(keys.PART, start), 1):
-        if upload_records.decode_part(row_key, value).blob in blobs:
+        part = upload_records.decode_part(row_key, value)
+        if any(extent.blob in blobs for extent in extents_of(part)):
             found.add(UploadId(row_key[keys.PREFIX_BYTES : keys.PREFIX_BYTES + _ID_BYTES]))
         if number == limit:
             return found, row_key

@@ -82,16 +82,19 @@ class UploadWriter:
         """Release as many parts as this entry's budget allows. Return whether none is left."""
         parts = self._rows.parts(upload, limit=self._release_left + 1)
         references = References(self._rows)
-        for number in list(parts)[: self._release_left]:
-            references.release(parts[number].blob)
+        remaining_count = len(parts)
+        for number, part in parts.items():
+            if not self._release_left:
+                break
+            cost = max(references.release_part(part), 1)  # A copied part can have many references.
+            self._release_left = max(self._release_left - cost, 0)
             self._rows.take(keys.part_key(upload, number))
+            remaining_count -= 1
         handlers = self._blobs.handlers()
         for write in references.writes():
             handlers[type(write)](write)
-        if len(parts) > self._release_left:
-            self._release_left = 0
+        if remaining_count:
             return False
-        self._release_left -= len(parts)
         self._rows.take(keys.manifest_key(upload))
         return True
 

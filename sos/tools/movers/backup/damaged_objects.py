@@ -14,6 +14,7 @@ from msgspec import Struct
 from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.catalog.schema import keys, records, upload_records
 from sos.catalog.schema.codec import decode_formation
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.mirroring.mirrors import destination_of
 from sos.catalog.schema.model import BlobId, ObjectRecord
 from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
@@ -159,7 +160,7 @@ class _Scan:
         database.execute("DELETE FROM bad_parts")
         async for row_key, value in self._rows(keys.PART):
             part = upload_records.decode_part(row_key, value)
-            if self.is_bad(part.blob):
+            if any(self.is_bad(extent.blob) for extent in extents_of(part)):
                 upload = row_key[keys.PREFIX_BYTES : _ID_END]
                 database.execute("INSERT INTO bad_parts VALUES (?, ?)", (upload, part.number))
         # A completed upload may leave out some of its parts.

@@ -41,6 +41,10 @@ class Piece(NamedTuple):
     def is_last(self) -> bool:
         return self.offset + len(self.data) == self.size_bytes
 
+    def within(self, start: int, stop: int) -> bytes:
+        """Return the data that lies in bytes ``[start, stop)`` of the body."""
+        return self.data[max(start - self.offset, 0) : max(stop - self.offset, 0)]
+
 
 class PackContents(NamedTuple):
     """The name and size of a pack, and the encoded entries of its pieces."""

@@ -45,11 +45,11 @@ from sos.tools.movers.restore.original import Original
 from sos.tools.movers.restore.staging import (
     OnOmission,
     Staging,
-    blobs_of,
     decoding_rows,
     history,
     open_staging,
     snapshot_versions,
+    stored_extents,
     visible_versions,
 )
 from sos.tools.movers.restore.versions import VersionRestore
@@ -256,7 +256,7 @@ async def _repair_present(
     def selection() -> Iterator[BlobId]:
         if request.into == request.bucket:  # The versions in a restored copy have other blobs.
             for record in _versions(rows, source, request):
-                yield from blobs_of(rows, record)
+                yield from (extent.blob for extent in stored_extents(rows, record))
 
     result = await repair.run(selection)
     async for lost in repair.unreadable_objects():

@@ -28,6 +28,7 @@ from sos.catalog.schema.codec import (
     encode_members,
 )
 from sos.catalog.schema.commands import Position
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.mirroring.mirrors import destination_of
 from sos.catalog.schema.model import (
@@ -63,7 +64,7 @@ from sos.tools.movers.restore.staging import (
     decoding_rows,
     history,
     omitted_version,
-    parts_of,
+    stored_extents,
 )
 
 # These rows of restored tables also belong to the old cluster.
@@ -226,8 +227,10 @@ def damaged_objects(rows: RowReader, lost: Set[BlobId]) -> Iterator[Omission]:
     """Yield the versions, before-images and uploads of a completed catalog with a lost body."""
 
     def is_lost(record: ObjectRecord | PartRecord) -> bool:
-        parts = parts_of(rows, record) if isinstance(record, ObjectRecord) else ()
-        return record.blob in lost or any(map(is_lost, parts))
+        extents = (
+            extents_of(record) if isinstance(record, PartRecord) else stored_extents(rows, record)
+        )
+        return any(extent.blob in lost for extent in extents)
 
     secret = rows.formation().token_secret
     for row in rows.scan_rows(keys.BUCKET, keys.BUCKET):

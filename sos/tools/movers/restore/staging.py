@@ -1,6 +1,6 @@
 """A local LMDB copy of a backup's rows, and a walk over the versions in it."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from copy import replace
 from itertools import islice
@@ -15,12 +15,12 @@ from sos.base.names.snapshot_names import REPORTED_MAX
 from sos.base.packing import PackingError
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.schema import keys, records
-from sos.catalog.schema.model import BlobId, BucketRecord, ObjectRecord, PartRecord
+from sos.catalog.schema.model import BucketRecord, Extent, ObjectRecord, PartRecord
 from sos.catalog.store.environment import Environment, LmdbError, Transaction, begin, open_writer
 from sos.catalog.store.listing.list_objects import rows_under
 from sos.catalog.store.reading.row_reader import RowReader
 from sos.s3.protocol.version_ids import version_id
-from sos.service.ingest.records import parts_of as stored_parts
+from sos.service.ingest import records as ingest_records
 from sos.tools.movers.backup.manifest import Manifest
 
 ROW_BYTES: Final = 256  # An estimate of the space that a row takes without its body.
@@ -194,15 +194,15 @@ def _rows_reversed(transaction: Transaction, table: bytes) -> Iterator[Row]:
 
 
 def parts_of(rows: RowReader, record: ObjectRecord) -> list[PartRecord]:
-    """Return the parts that hold a version's bytes, or nothing if it has a body of its own."""
+    """Return the parts of a version that clients see."""
     with decoding_rows():
-        return stored_parts(rows, record)
+        return ingest_records.parts_of(rows, record)
 
 
-def blobs_of(rows: RowReader, record: ObjectRecord) -> list[BlobId]:
-    """Return the ids of a version's bodies, in the order of its bytes."""
-    owners: Sequence[ObjectRecord | PartRecord] = parts_of(rows, record) or [record]
-    return [owner.blob for owner in owners if owner.blob]
+def stored_extents(rows: RowReader, record: ObjectRecord) -> list[Extent]:
+    """Return the extents that hold a version's bytes, in order."""
+    with decoding_rows():
+        return ingest_records.stored_extents(rows, record)
 
 
 def omitted_version(

@@ -34,7 +34,7 @@ from sos.service.ingest.records import version_of
 from sos.shared.canned_acls import OWNER_ONLY_ACLS
 from sos.shared.origins import origin_of
 from sos.tools.movers.backup.body_index import BodyIndex
-from sos.tools.movers.backup.body_reader import Unreadable, read_bodies, whole_body
+from sos.tools.movers.backup.body_reader import Unreadable, next_body, read_bodies, whole_body
 from sos.tools.movers.backup.memory import parallel_tasks
 from sos.tools.movers.backup.repository import Repository
 from sos.tools.movers.restore.later_protection import LaterProtection
@@ -44,11 +44,11 @@ from sos.tools.movers.restore.staging import (
     DAMAGED,
     Omission,
     OnOmission,
-    blobs_of,
     decoding_rows,
     history,
     omitted_version,
     parts_of,
+    stored_extents,
 )
 from sos.tools.transfer.ingest_client import Body, IngestClient
 from sos.tools.transfer.meter import Meter
@@ -297,18 +297,20 @@ class VersionRestore:
 
     async def _stream(self, record: ObjectRecord) -> AsyncGenerator[bytes]:
         try:
-            async with aclosing(self._read_bodies(blobs_of(self._rows, record))) as items:
-                async for item in items:
-                    if isinstance(item, Unreadable):
-                        break
-                    self._meter.advance(len(item.data))
-                    yield item.data
-                else:
-                    return
+            extents = stored_extents(self._rows, record)
+            async with aclosing(self._read_bodies([extent.blob for extent in extents])) as items:
+                for extent in extents:
+                    async for item in next_body(items):
+                        if isinstance(item, Unreadable):
+                            raise _BodyDamaged(DAMAGED)
+                        if data := item.within(extent.start, extent.stop):
+                            self._meter.advance(len(data))
+                            yield data
+        except _BodyDamaged:
+            raise
         except (SosError, OSError) as error:
             self._read_error = error  # An unreachable backup must not count as a damaged one.
             raise
-        raise _BodyDamaged(DAMAGED)
 
 
 def _is_small(record: ObjectRecord) -> bool:
