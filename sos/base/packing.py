@@ -22,9 +22,12 @@ def _as_builtin(value: object) -> object:
         return str.__str__(value)
     if isinstance(value, msgpack.Timestamp):  # ``unpack`` can return this.
         return Ext(-1, value.to_bytes())
-    for builtin in (bytes, int, float):
-        if isinstance(value, builtin):
-            return builtin(value)
+    if isinstance(value, bytes):
+        return bytes(value)
+    if isinstance(value, int):
+        return int(value)
+    if isinstance(value, float):
+        return float(value)
     raise TypeError(f"cannot pack a value of type {type(value).__name__}")
 
 
