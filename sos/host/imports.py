@@ -60,6 +60,9 @@ def _without_annotations() -> Iterator[None]:
     Python keeps a second function beside each annotated one, to compute its annotations on demand.
     Those are freed after each module, because only the next imports can reuse the scattered memory.
     """
+    if PathFinder not in sys.meta_path:  # Another import system has replaced it.
+        yield
+        return
     finder = _Finder()
     sys.meta_path.insert(sys.meta_path.index(PathFinder), finder)
     try:

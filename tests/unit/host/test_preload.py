@@ -23,3 +23,15 @@ assert "def check_snapshot" in inspect.getsource(check_snapshot)  # Tracebacks s
 
 def test_functions_lose_their_annotations_and_records_keep_theirs():
     subprocess.run([sys.executable, "-c", CHECKS], cwd=REPOSITORY, check=True, timeout=60)
+
+
+def test_modules_load_through_a_finder_that_replaces_the_standard_one():
+    script = """
+import sys
+from importlib.machinery import PathFinder
+from sos.host.imports import preload
+sys.meta_path[sys.meta_path.index(PathFinder)] = type("Finder", (PathFinder,), {})
+preload(["sos.base.packing"])
+assert "sos.base.packing" in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", script], cwd=REPOSITORY, check=True, timeout=60)
