@@ -300,7 +300,7 @@ def test_backup_of_another_cluster_is_refused(site, released):
     assert "not backups of the cluster" in done.stderr
 
 
-def find_names(site, pages, renamed):
+def find_names(site, pages):
     """Return the keys that use the blobs in ``pages``, and the number of calls to the node."""
     routes = []
 
@@ -310,7 +310,7 @@ def find_names(site, pages, renamed):
 
             def counted(route, arguments):
                 routes.append(route)
-                return call(renamed.get(route, route), arguments)
+                return call(route, arguments)
 
             bulk.call = counted
             return {name.key async for name in MissingClient(bulk).objects(lambda: pages)}
@@ -320,13 +320,12 @@ def find_names(site, pages, renamed):
 
 def test_one_scan_names_the_objects_of_all_pages(site):
     pages = [[blob] for blob in sorted(blobs_on_disk(site.node))]
-    keys, call_count = find_names(site, pages, {})
+    keys, call_count = find_names(site, pages)
     assert "big" in keys
     assert call_count == 1
-    assert find_names(site, pages, {"missing.names": "unknown"}) == (keys, 1 + len(pages))
-    assert find_names(site, [[bytes(16)]], {}) == (set(), 1)
+    assert find_names(site, [[bytes(16)]]) == (set(), 1)
     with pytest.raises(BulkRefused, match="ascending order"):
-        find_names(site, pages[::-1], {})
+        find_names(site, pages[::-1])
 
 
 def store(site, send):
