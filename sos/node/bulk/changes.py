@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, Final, Self
+from typing import Any, Final, NamedTuple, Self
 
 from sos.admin.bulk.server import BulkCall
 from sos.base.limits import KEY_BYTES_MAX
@@ -27,6 +27,11 @@ from sos.service.objects.server_side_copy import one_piece
 _CONCURRENT_MAX: Final = 64
 
 
+class _Started(NamedTuple):
+    task: asyncio.Task[Outcome]
+    awaited: asyncio.Task[Outcome] | None  # The change that must end before this one begins.
+
+
 class Changes:
     """Runs the changes of one request concurrently, except that those of a key run in order."""
 
@@ -37,7 +42,7 @@ class Changes:
         self._slots = asyncio.Semaphore(concurrent_max)
         self._outcomes: list[Outcome | asyncio.Task[Outcome]] = []
         self._failed: asyncio.Task[Outcome] | None = None
-        self._last_of_key: dict[str, asyncio.Task[Outcome]] = {}
+        self._last_of_key: dict[str, _Started] = {}
 
     def validate[Message: NewVersion | Revision | ImportedVersion](
         self,
@@ -61,15 +66,25 @@ class Changes:
             return None
         return change
 
-    async def start(self, key: str, run: Callable[[], Awaitable[Outcome]]) -> asyncio.Task[Outcome]:
-        """Start a change once there is room. Raises: the error of an earlier change."""
+    async def start(
+        self, key: str, run: Callable[[], Awaitable[Outcome]], *, overlaps: bool = False
+    ) -> asyncio.Task[Outcome]:
+        """Start a change once there is room. Raises: the error of an earlier change.
+
+        A change that ``overlaps`` begins together with the previous change of its key, so that the
+        two can share a log entry. It must give OUT_OF_ORDER if it is applied first.
+        """
         self._check_count()
         await self._slots.acquire()
         if self._failed is not None:
             self._failed.result()
+        awaited = None
+        if (previous := self._last_of_key.get(key)) is not None:
+            awaited = previous.awaited if overlaps else previous.task
+            run = partial(_behind, previous.task, run) if overlaps else run
         change = partial(run_audited, self._call, self._subject(key), run)
-        task = asyncio.create_task(_after(self._last_of_key.get(key), change))
-        self._last_of_key[key] = task
+        task = asyncio.create_task(_after(awaited, change))
+        self._last_of_key[key] = _Started(task, awaited)
         task.add_done_callback(self._end)
         self._outcomes.append(task)
         return task
@@ -84,6 +99,8 @@ class Changes:
         key: str,
         body: object,
         run: Callable[[AsyncIterator[bytes | memoryview]], Awaitable[Outcome]],
+        *,
+        overlaps: bool = False,
     ) -> None:
         """Start a change with its bytes. Raises: ValueError, if ``body`` is invalid or too large.
 
@@ -95,7 +112,7 @@ class Changes:
             await running
             await stream.discard()
         elif isinstance(body, bytes) and len(body) <= WHOLE_BYTES_MAX:
-            await self.start(key, partial(run, one_piece(body)))
+            await self.start(key, lambda: run(one_piece(body)), overlaps=overlaps)
         else:
             raise ValueError("a large body must be sent as a stream")
 
@@ -159,6 +176,14 @@ async def _after(
     if earlier is not None:
         await earlier
     return await run()
+
+
+async def _behind(earlier: asyncio.Task[Outcome], run: Callable[[], Awaitable[Outcome]]) -> Outcome:
+    """Run a change while ``earlier`` runs, and again if it has overtaken ``earlier``."""
+    outcome = await run()
+    if (await earlier).is_ok and outcome.status is Status.OUT_OF_ORDER:
+        return await run()
+    return outcome
 
 
 class BodyStream:

@@ -10,7 +10,7 @@ from typing import Final
 
 from sos.admin.bulk.server import BulkCall, BulkHandler, BulkServer
 from sos.base.errors import Conflict, FeatureNotEnabled, NotFound, StorageFull
-from sos.base.limits import KEY_BYTES_MAX
+from sos.base.limits import INLINE_BYTES_MAX, KEY_BYTES_MAX
 from sos.catalog.rules.security.stored_policies import identity_policies
 from sos.catalog.schema.buckets.bucket_aspects import IMPORTED_SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
@@ -223,12 +223,17 @@ class IngestRoutes:
 
     async def _store(self, call: BulkCall) -> None:
         session, bucket = await self._open(call)
+        last_inline = None  # The key and the origin of the previous version, if it is inline.
         async with changes_of(call, bucket.name) as changes:
             while (message := await call.receive()) is not None:
                 data, body = message
                 if (version := changes.validate(NewVersion, data, check_version)) is not None:
                     store = partial(self._ingest.store, session, bucket, version)
-                    await changes.start_with_body(version.key, body, store)
+                    # Blobs become durable in any order, and would often be written twice.
+                    is_inline = body is not None and version.size_bytes <= INLINE_BYTES_MAX
+                    overlaps = is_inline and last_inline == (version.key, version.follows)
+                    last_inline = (version.key, version.origin) if is_inline else None
+                    await changes.start_with_body(version.key, body, store, overlaps=overlaps)
                 elif body is None:
                     await BodyStream(call).discard()
 

@@ -4,22 +4,30 @@ The caller reads its source and judges failures. This module orders and batches 
 """
 
 import asyncio
-from collections.abc import AsyncIterable, Awaitable, Callable
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable, Iterator, Sequence
 from enum import Enum, auto
+from itertools import islice
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from sos.base.concurrency import Batcher, task_group
+from sos.base.concurrency import Batcher, batches, task_group
+from sos.base.limits import KIB
 from sos.service.ingest.messages import ImportedVersion, NewVersion, Outcome
 from sos.shared.origins import origin_of
 from sos.tools.transfer.ingest_client import Body, IngestClient
 
-# Keys in progress. Most wait for their batch, each with a body of up to ``WHOLE_BYTES_MAX``.
+# Keys in progress. Most wait for their batch, each with a run of versions.
 _KEYS_MAX: Final = 256
+_RUN_VERSIONS_MAX: Final = 32
+_RUN_BYTES: Final = 64 * KIB  # A run ends with the version that reaches this size.
 # The origins of the delete markers with which an import and a restore withhold a key.
 WITHHELD_BY_IMPORT: Final = origin_of("withheld")
 WITHHELD_BY_RESTORE: Final = origin_of("withheld", is_restored=True)
+
+
+type _Run = Sequence[tuple[NewVersion, Body]]
 
 
 class Result(Enum):
@@ -30,6 +38,11 @@ class Result(Enum):
     GONE = auto()  # The source no longer has it.
     FAILED = auto()  # Another run may copy it.
     HELD_BACK = auto()  # It was not tried, because an older version has failed.
+
+
+def runs_of[Item](history: Iterable[Item], size_of: Callable[[Item], int]) -> Iterator[list[Item]]:
+    """Split a key's history into the runs that are read into memory and sent together."""
+    return batches(history, size_of, _RUN_VERSIONS_MAX, _RUN_BYTES)
 
 
 class VersionChain(Struct):
@@ -63,7 +76,7 @@ class VersionCopier:
         self._ingest = ingest
         self._bucket = bucket
         self._on_stored = on_stored
-        self._batcher: Batcher[tuple[NewVersion, Body], Outcome] = Batcher()
+        self._batcher: Batcher[_Run, list[Outcome]] = Batcher()
 
     async def run[Key](
         self,
@@ -95,9 +108,33 @@ class VersionCopier:
     async def store(self, version: NewVersion, body: Body) -> Outcome:
         """Store a version during ``run``. A stream takes a connection, so limit their number."""
         if isinstance(body, bytes):
-            return await self._batcher.submit((version, body))
-        (outcome,) = await self._send([(version, body)])
+            (outcome,) = await self._batcher.submit([(version, body)])
+        else:
+            ((outcome,),) = await self._send([[(version, body)]])
         return outcome
+
+    async def store_run(
+        self, chain: VersionChain, run: Sequence[tuple[NewVersion, bytes]]
+    ) -> dict[bytes, Outcome]:
+        """Send the next small versions of a key in one request, and return outcomes by origin.
+
+        The outcomes end with the first failure, after which the cluster refuses the rest. The
+        caller then appends each version to ``chain``, and stores those that have no outcome.
+        """
+        if not run:
+            return {}
+        assert not chain.has_failed
+        follows = chain.current
+        chained = []
+        for version, body in run:
+            chained.append((replace(version, follows=follows), body))
+            follows = version.origin
+        outcomes = {}
+        for (version, _), outcome in zip(run, await self._batcher.submit(chained), strict=True):
+            outcomes[version.origin] = outcome
+            if not outcome.is_ok:
+                break
+        return outcomes
 
     async def withhold(self, key: str, chain: VersionChain, origin: bytes, since_ms: int) -> bool:
         """Put a delete marker on a key that lacks its newest version. Return whether it has one.
@@ -122,7 +159,8 @@ class VersionCopier:
         if chain.markers:
             await self._ingest.delete(self._bucket, chain.markers)
 
-    async def _send(self, versions: list[tuple[NewVersion, Body]]) -> list[Outcome]:
-        outcomes = await self._ingest.store(self._bucket, versions)
+    async def _send(self, runs: list[_Run]) -> list[list[Outcome]]:
+        versions = [version for run in runs for version in run]
+        outcomes = iter(await self._ingest.store(self._bucket, versions))
         self._on_stored()
-        return outcomes
+        return [list(islice(outcomes, len(run))) for run in runs]

@@ -352,6 +352,38 @@ def test_bad_input_is_refused_before_any_change(node, s3, tmp_path, words, messa
     assert "kept" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
 
 
+def test_damaged_version_in_a_long_history_holds_back_only_newer_ones(node, s3, tmp_path):
+    written = [content(1000 + number) for number in range(40)]
+    written[5] = b"the damaged version" * 10
+
+    def fill(store):
+        old = store.client()
+        versioned_bucket(old, "deep")
+        for body in written:
+            old.put_object(Bucket="deep", Key="k", Body=body)
+
+    def stored():
+        listed = s3.list_object_versions(Bucket="deep")["Versions"][::-1]
+        target = {"Bucket": "deep", "Key": "k"}
+        return [
+            s3.get_object(**target, VersionId=row["VersionId"])["Body"].read() for row in listed
+        ]
+
+    (drive,) = make_volume(tmp_path, fill=fill).drives
+    meta = drive / "deep/k/xl.meta"
+    meta.write_bytes(meta.read_bytes().replace(b"the damaged", b"THE DAMAGED"))
+
+    report = import_from(node, drive, "deep")
+
+    assert problems(report) == [("order", "k")] * 34 + [("unreadable", "k")]
+    assert stored() == written[:5]
+
+    report = import_from(node, drive, "deep", "--skip-unreadable")
+
+    assert problems(report) == [("unreadable", "k")]
+    assert stored() == written[:5] + written[6:]
+
+
 def test_the_report_says_what_clients_will_miss(node, s3, tmp_path):
     def fill(store):
         old = store.client()

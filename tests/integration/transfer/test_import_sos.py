@@ -343,3 +343,25 @@ def test_keys_that_list_no_bucket_confirm_nothing(source, node):
     assert imported.returncode == 0
     assert "Nothing was imported" in imported.stdout
     assert "other accounts" in imported.stdout
+
+
+def test_long_history_stops_at_the_quota_and_is_continued(source, node):
+    old, new = s3_client(source), s3_client(node)
+    for s3 in (old, new):
+        versioned_bucket(s3, "long")
+    for number in range(50):
+        old.put_object(Bucket="long", Key="k", Body=b"%0100d" % number)
+        if number % 10 == 0:
+            old.delete_object(Bucket="long", Key="k")
+    run_json(node, "bucket", "quota", "long", "--bytes", "4500")
+
+    report = import_report(node, source.endpoint, KEYS, "long")
+
+    assert problems(report) == [("order", "k")] * 4 + [("refused", "k")]
+    assert report["totals"]["copied"] == 45 + 5
+    run_json(node, "bucket", "quota", "long", "--bytes", "5000")
+
+    report = import_report(node, source.endpoint, KEYS, "long", "--deep")
+
+    assert (report["problems"], report["totals"]["copied"]) == ([], 5)
+    assert histories(new, "long") == histories(old, "long")

@@ -190,6 +190,33 @@ def test_failed_version_holds_back_the_newer_versions_of_its_key(node):
     assert bucket.store(*history) == [Status.BAD_DIGEST, Status.OUT_OF_ORDER]
 
 
+def long_history(sizes):
+    bodies = (content(f"{at}", size) for at, size in enumerate(sizes))
+    return chained(*(version("k", body, is_null=False) for body in bodies))
+
+
+def test_small_versions_of_one_key_share_log_entries(node):
+    bucket = Bucket(node, versioning=Versioning.ENABLED)
+    history = long_history([100] * 200)
+    before = node.status()["applied_index"]
+
+    assert bucket.store(*history) == [DONE] * 200
+
+    assert node.status()["applied_index"] - before < 50
+    assert [one.origin for one in bucket.listed()] == [new.origin for new, _ in history[::-1]]
+
+
+def test_history_of_mixed_sizes_ends_at_its_failure_and_is_continued(node):
+    bucket = Bucket(node, versioning=Versioning.ENABLED)
+    history = long_history([100, 100, 20_000, 100, 100, 100, 300_000, 100, 100] * 3)
+    broken = [*history[:13], (history[13][0], bytes(100)), *history[14:]]
+
+    assert bucket.store(*broken) == [DONE] * 13 + [Status.BAD_DIGEST] + [Status.OUT_OF_ORDER] * 13
+    assert bucket.store(*history) == [UNCHANGED] * 13 + [DONE] * 14
+
+    assert [one.origin for one in bucket.listed()] == [new.origin for new, _ in history[::-1]]
+
+
 def test_many_versions_are_stored_and_listed_in_key_order(node):
     bucket = Bucket(node)
     keys = [f"{number:04}" for number in range(1100)]

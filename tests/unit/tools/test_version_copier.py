@@ -65,6 +65,35 @@ def test_keys_share_requests_and_only_a_failure_holds_back_newer_versions():
     assert ingest.request_count < 40
 
 
+def test_run_shares_a_request_and_its_outcomes_end_with_the_first_failure():
+    requests = []
+    statuses = [Status.UNCHANGED, Status.BAD_DIGEST, Status.OUT_OF_ORDER]
+
+    class Refusing:
+        async def store(self, _bucket, versions):
+            requests.append([version.follows for version, _ in versions])
+            return [Outcome(status=status) for status in statuses]
+
+    copier = VersionCopier(Refusing(), "bucket", lambda: None)
+    outcomes = {}
+
+    async def keys():
+        yield "k"
+
+    async def copy_key(key):
+        fields = {"key": key, "follows": None, "modified_ms": 0, "is_null": False}
+        run = [(NewVersion(origin=origin, **fields), b"") for origin in ORIGINS]
+        outcomes.update(await copier.store_run(VersionChain(b"present"), run))
+
+    asyncio.run(copier.run(keys(), copy_key, batches_max=2))
+
+    assert requests == [[b"present", b"old", b"middle"]]
+    assert {origin: outcome.status for origin, outcome in outcomes.items()} == {
+        b"old": Status.UNCHANGED,
+        b"middle": Status.BAD_DIGEST,
+    }
+
+
 def test_failed_request_ends_the_run_and_leaves_no_task():
     async def run():
         with pytest.raises(BulkInterrupted):

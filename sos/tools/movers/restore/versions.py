@@ -7,17 +7,16 @@ run resumes an earlier one, and never replaces or hides a version that a client 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, nullcontext
-from copy import replace
 from functools import partial
 from itertools import islice
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from sos.base.concurrency import Batcher, batches
+from sos.base.concurrency import Batcher
 from sos.base.errors import SosError
 from sos.base.failpoints import hit
-from sos.base.limits import KIB
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.security.encryption import body_size
@@ -28,6 +27,7 @@ from sos.service.ingest.messages import (
     ImportedVersion,
     ListedVersion,
     NewVersion,
+    Outcome,
     Status,
 )
 from sos.service.ingest.records import version_of
@@ -57,6 +57,7 @@ from sos.tools.transfer.version_copier import (
     Result,
     VersionChain,
     VersionCopier,
+    runs_of,
 )
 
 _BATCHES_MAX: Final = 4
@@ -64,7 +65,6 @@ _STREAMS_MAX: Final = 4
 # Small bodies are read in batches, because neighbours in a pack share one request.
 _READS_MAX: Final = 4
 _READ_BODIES_MAX: Final = 64
-_READ_AHEAD_BYTES: Final = 64 * KIB  # Within the history of one key.
 _OCCUPIED: Final = "the key has a newer or different version, which was left alone"
 _WITHHELD: Final = "; a delete marker hides the older versions until this one is restored"
 _HELD_BACK: Final = "an older version of the key was not restored"
@@ -196,11 +196,14 @@ class VersionRestore:
     # --- storing ----------------------------------------------------------------------------------
     async def _copy_key(self, key: _Key) -> None:
         missing = islice(self._history(key), key.done_count, None)
-        for records in batches(missing, body_size, _READ_BODIES_MAX, _READ_AHEAD_BYTES):
-            bodies = [self._reader.submit(record) for record in records]
+        for records in runs_of(missing, body_size):
+            reads = [self._reader.submit(record) for record in records]
+            bodies = [await read for read in reads]
+            outcomes = await self._store_run(key, records, bodies)
             for record, body in zip(records, bodies, strict=True):
-                copy = partial(self._copy, key, record, await body)
-                if await key.chain.append(self._origin(record), copy) is Result.HELD_BACK:
+                origin = self._origin(record)
+                copy = partial(self._copy, key, record, body, outcomes.get(origin))
+                if await key.chain.append(origin, copy) is Result.HELD_BACK:
                     self._omit(key, record, _HELD_BACK)
         if (lacking := key.lacking) is None:
             if key.chain.current is not None:
@@ -212,13 +215,31 @@ class VersionRestore:
         else:
             self._on_omission(replace(lacking, has_gone_back=True))
 
+    async def _store_run(
+        self, key: _Key, records: list[ObjectRecord], bodies: list[Body | None]
+    ) -> dict[bytes, Outcome]:
+        """Store the versions up to the first that is damaged or large."""
+        run = []
+        for record, body in zip(records, bodies, strict=True):
+            if key.chain.has_failed or not isinstance(body, bytes):
+                break
+            run.append((self._new_version(key, record, None), body))
+        return await self._copier.store_run(key.chain, run)
+
     async def _copy(
-        self, key: _Key, record: ObjectRecord, body: Body | None, follows: bytes | None
+        self,
+        key: _Key,
+        record: ObjectRecord,
+        body: Body | None,
+        outcome: Outcome | None,
+        follows: bytes | None,
     ) -> Result:
+        """Store a version unless its run gave an ``outcome``, and report what happened."""
         if body is None:
             return self._omit_damaged(key, record)
-        async with nullcontext() if _is_small(record) else self._streams:
-            outcome = await self._copier.store(self._new_version(key, record, follows), body)
+        if outcome is None:
+            async with nullcontext() if _is_small(record) else self._streams:
+                outcome = await self._copier.store(self._new_version(key, record, follows), body)
         if self._read_error is not None:
             raise self._read_error
         if outcome.status in (Status.BODY_FAILED, Status.BAD_DIGEST):

@@ -3,9 +3,12 @@
 import asyncio
 import hashlib
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import nullcontext
+from contextlib import asynccontextmanager
 from functools import partial
-from typing import Final
+from itertools import takewhile
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from sos.base import failpoints
 from sos.base.errors import SosError
@@ -27,7 +30,7 @@ from sos.tools.movers.importer.objects.digests import (
     etag_of,
     stated_digests,
 )
-from sos.tools.movers.importer.objects.inventory import Inventory, State
+from sos.tools.movers.importer.objects.inventory import Inventory, State, Step
 from sos.tools.movers.importer.report import BucketReport, Kind, Sample
 from sos.tools.movers.importer.sources.listing import SourceVersion, is_outage
 from sos.tools.movers.importer.sources.source import SourceBucket, merge_headers
@@ -40,6 +43,7 @@ from sos.tools.transfer.version_copier import (
     Result,
     VersionChain,
     VersionCopier,
+    runs_of,
 )
 
 _BATCHES_MAX: Final = 2
@@ -59,6 +63,16 @@ _KINDS: Final = {
 
 class SourceDown(SosError):
     """The source has stopped answering, so the import cannot continue."""
+
+
+class _Sent(NamedTuple):
+    new: NewVersion
+    body: bytes
+    outcome: Outcome | None  # None if an older version of the run has failed.
+
+
+# What happened to a version before its turn, as part of a run: it was sent, or could not be read.
+type _Ahead = _Sent | S3Error | S3ClientError
 
 
 def kind_of(outcome: Outcome) -> Kind:
@@ -119,26 +133,53 @@ class VersionImport:
         chain = VersionChain(self._inventory.current_origin(key))
         chain.markers = self._inventory.withheld.get(key, [])
         lacking = None  # The newest version so far, if SOS lacks it.
-        for step in self._inventory.history(key):
-            version = step.version
-            result = Result.STORED if step.state is State.PRESENT else Result.FAILED
-            if step.state is State.MISSING and not self._dry_run:
-                result = await chain.append(version.origin, partial(self._copy, version))
-                if result is Result.HELD_BACK:
-                    self._problem(Kind.ORDER, version, "an older version must be copied first")
-                    self._meter.advance(version.size_bytes)
-                self._meter.advance(count=1)
-            elif step.state is State.MISSING and version.is_archived:
-                await self._check_restored(version)
-                self._meter.advance(count=1)
-            elif self._revises and not version.is_marker and (copy := step.copy):
-                await self._revise(version, copy)
-                self._meter.advance(count=1)
-            if result is not Result.GONE:
-                lacking = None if result is Result.STORED else version
+        for steps in runs_of(self._inventory.history(key), lambda step: step.version.size_bytes):
+            ahead = await self._store_run(chain, steps)
+            for step in steps:
+                result = await self._apply(chain, step, ahead.get(step.version))
+                if result is not Result.GONE:
+                    lacking = None if result is Result.STORED else step.version
         self.is_complete &= not chain.has_failed
         if not self._dry_run:
             await (self._withhold(lacking, chain) if lacking else self._copier.release(chain))
+
+    async def _store_run(
+        self, chain: VersionChain, steps: list[Step]
+    ) -> dict[SourceVersion, _Ahead]:
+        """Read and send the missing versions, up to the first that is unreadable or large."""
+        missing = [step.version for step in steps if step.state is State.MISSING]
+        if len(missing) < 2 or chain.has_failed or self._dry_run:
+            return {}
+        ahead: dict[SourceVersion, _Ahead] = {}
+        run = []
+        for version in takewhile(lambda version: version.size_bytes <= WHOLE_BYTES_MAX, missing):
+            try:
+                run.append(await self._read(version, None, None))
+            except (S3Error, S3ClientError) as error:
+                ahead[version] = error
+                break
+        outcomes = await self._copier.store_run(chain, run)
+        for version, (new, body) in zip(missing, run, strict=False):
+            ahead[version] = _Sent(new, body, outcomes.get(new.origin))
+        return ahead
+
+    async def _apply(self, chain: VersionChain, step: Step, ahead: _Ahead | None) -> Result:
+        """Copy, check or revise one version."""
+        version = step.version
+        if step.state is State.MISSING and not self._dry_run:
+            result = await chain.append(version.origin, partial(self._copy, version, ahead))
+            if result is Result.HELD_BACK:
+                self._problem(Kind.ORDER, version, "an older version must be copied first")
+                self._meter.advance(0 if isinstance(ahead, _Sent) else version.size_bytes)
+            self._meter.advance(count=1)
+            return result
+        if step.state is State.MISSING and version.is_archived:
+            await self._check_restored(version)
+            self._meter.advance(count=1)
+        elif self._revises and not version.is_marker and (copy := step.copy):
+            await self._revise(version, copy)
+            self._meter.advance(count=1)
+        return Result.STORED if step.state is State.PRESENT else Result.FAILED
 
     async def _withhold(self, newest: SourceVersion, chain: VersionChain) -> None:
         """Hide the imported versions of a key, because SOS lacks the ``newest`` one."""
@@ -150,9 +191,11 @@ class VersionImport:
         else:
             self._problem(Kind.REFUSED, newest, "SOS lacks it, and could not hide older versions")
 
-    async def _copy(self, version: SourceVersion, follows: bytes | None) -> Result:
+    async def _copy(
+        self, version: SourceVersion, ahead: _Ahead | None, follows: bytes | None
+    ) -> Result:
         try:
-            outcome = await self._transfer(version, follows)
+            outcome = await self._transfer(version, follows, ahead)
         except S3Error as error:
             outcome = Outcome(status=Status.INVALID, reason=error.message)
         except S3ClientError as error:
@@ -181,19 +224,11 @@ class VersionImport:
         counts.delete_markers += version.is_marker
         return Result.STORED
 
-    async def _transfer(self, version: SourceVersion, follows: bytes | None) -> Outcome:
-        if version.is_marker:
-            marker = NewVersion(
-                key=version.key,
-                origin=version.origin,
-                follows=follows,
-                modified_ms=version.modified_ms,
-                is_null=version.is_null,
-                is_marker=True,
-            )
-            return await self._copier.store(marker, b"")
+    async def _transfer(
+        self, version: SourceVersion, follows: bytes | None, ahead: _Ahead | None
+    ) -> Outcome:
         try:
-            outcome = await self._store(version, follows, None)
+            outcome = await self._store(version, follows, None, ahead)
             if outcome.status is not Status.BAD_DIGEST:
                 return outcome
             self._meter.add_total(version.size_bytes)
@@ -222,33 +257,61 @@ class VersionImport:
             raise S3ClientError(f"{error}{source.advice_on_mismatch}") from error
 
     async def _store(
-        self, version: SourceVersion, follows: bytes | None, checked: Digests | None
+        self,
+        version: SourceVersion,
+        follows: bytes | None,
+        checked: Digests | None,
+        ahead: _Ahead | None = None,
     ) -> Outcome:
         """Read and store a version. ``checked`` comes from an earlier read, if there was one."""
+        if isinstance(ahead, Exception):
+            raise ahead
+        if ahead is not None:
+            new = replace(ahead.new, follows=follows)
+            outcome = ahead.outcome or await self._copier.store(new, ahead.body)
+        elif version.size_bytes > WHOLE_BYTES_MAX:
+            async with self._streams, self._open(version, follows, checked) as (new, download):
+                outcome = await self._store_stream(version, new, download, checked)
+        else:
+            new, body = await self._read(version, follows, checked)
+            outcome = await self._copier.store(new, body)
+        is_verified = self._source.verifies_bodies or new.is_etag_digest or new.checksum is not None
+        if outcome.is_ok and checked:
+            self._report.counts.verified_by_second_read += 1
+        elif outcome.is_ok and not is_verified and not version.is_marker:
+            self._report.counts.verified_by_size_only += 1
+        return outcome
+
+    async def _read(
+        self, version: SourceVersion, follows: bytes | None, checked: Digests | None
+    ) -> tuple[NewVersion, bytes]:
+        """Read a small version or a delete marker."""
+        if version.is_marker:
+            marker = NewVersion(
+                key=version.key,
+                origin=version.origin,
+                follows=follows,
+                modified_ms=version.modified_ms,
+                is_null=version.is_null,
+                is_marker=True,
+            )
+            return marker, b""
+        async with self._open(version, follows, checked) as (new, download):
+            chunks = self._chunks(version, download, checked)
+            return new, b"".join([chunk async for chunk in chunks])
+
+    @asynccontextmanager
+    async def _open(
+        self, version: SourceVersion, follows: bytes | None, checked: Digests | None
+    ) -> AsyncIterator[tuple[NewVersion, Download]]:
         source = self._source
-        outcome = None
-        body = b""
-        is_large = version.size_bytes > WHOLE_BYTES_MAX
-        async with self._streams if is_large else nullcontext(), self._requests:
+        async with self._requests:
             sizes = () if checked else await source.part_sizes(version, version.etag)
             async with source.download(version, trusts_etag=not checked) as download:
                 headers = merge_headers(download.raw_headers)
                 etag = version.etag or etag_of(headers)
                 digests = checked or stated_digests(etag, headers, sizes)
-                new = await source.describe(version, headers, digests, follows)
-                if is_large:
-                    outcome = await self._store_stream(version, new, download, checked)
-                else:
-                    body = b"".join(
-                        [chunk async for chunk in self._chunks(version, download, checked)]
-                    )
-        outcome = outcome or await self._copier.store(new, body)
-        is_verified = source.verifies_bodies or new.is_etag_digest or new.checksum is not None
-        if outcome.is_ok and checked:
-            self._report.counts.verified_by_second_read += 1
-        elif outcome.is_ok and not is_verified:
-            self._report.counts.verified_by_size_only += 1
-        return outcome
+                yield await source.describe(version, headers, digests, follows), download
 
     async def _chunks(
         self, version: SourceVersion, download: Download, checked: Digests | None
