@@ -28,6 +28,7 @@ from sos.cli.target.profile import profile_flag
 from sos.cli.tool_runner import run_tool
 from sos.cli.transfer.import_report import print_json, print_text
 from sos.config.drive_paths import expand_paths
+from sos.host.cpu.event_loop import new_event_loop
 from sos.net.address import Address
 from sos.tools.movers.importer.options import REPLACEABLE, Options
 from sos.tools.movers.importer.report import Report
@@ -221,6 +222,7 @@ def import_buckets(
                 run_tool(
                     run_import(store, admin, secret, accounts, options, report, meter),
                     interrupted=_COMPARISON_INTERRUPTED if verify else _IMPORT_INTERRUPTED,
+                    loop_factory=new_event_loop,
                 )
         except CommandFailed:
             # The next run skips the copied versions, and would not report their lost attributes.

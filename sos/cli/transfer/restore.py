@@ -36,6 +36,7 @@ from sos.config.drive_paths import expand_paths
 from sos.config.master_key import MasterKeys, read_key_source
 from sos.config.parsers import DIRECTORY_LIST
 from sos.config.root_keys_file import SECRET_VARIABLE
+from sos.host.cpu.event_loop import new_event_loop
 from sos.host.platform import require_linux
 from sos.net.address import Address
 from sos.tools.movers.backup.manifest import Manifest
@@ -326,7 +327,7 @@ def _run_restore(
                 return await work(repository, manifest, meter=meter, on_omission=on_omission)
 
     def run_once(on_omission: OnOmission | None) -> _Result:
-        return run_tool(run(on_omission), interrupted=_INTERRUPTED)
+        return run_tool(run(on_omission), interrupted=_INTERRUPTED, loop_factory=new_event_loop)
 
     with tempfile.TemporaryFile("w+", encoding="ascii") as spool:
         report = RestoreReport(spool, as_json=as_json, minio_user=minio_user)

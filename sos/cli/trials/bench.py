@@ -22,6 +22,7 @@ from sos.cli.quantities import SIZE_LIMIT, Count, Timespan
 from sos.cli.signing_options import signing_options
 from sos.cli.tool_runner import run_tool
 from sos.cli.trials.prove import client_tls_context
+from sos.host.cpu.event_loop import new_event_loop
 from sos.host.filesystem.user_files import read_file
 from sos.tools.checkers.bench.plan import (
     CONNECTIONS_MAX,
@@ -166,7 +167,7 @@ def _run(plan: Plan, as_json: bool) -> None:
     run = Run(plan, line.show)
     try:
         with line:
-            run_tool(run.run())
+            run_tool(run.run(), loop_factory=new_event_loop)
     finally:
         if as_json:
             click.echo(json.dumps(run.report.to_document(), indent=2))

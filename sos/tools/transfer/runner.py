@@ -3,13 +3,12 @@
 import asyncio
 import gc
 import os
-from collections.abc import AsyncIterator, Coroutine, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from typing import Any, Final
 
 from sos.base import failpoints
 from sos.base.errors import StartRefused
 from sos.base.limits import MIB
-from sos.host.cpu.event_loop import new_event_loop
 from sos.host.memory.allocator import reuse_large_buffers, use_one_arena
 from sos.host.memory.memory_budget import spare_memory_bytes
 from sos.host.process.signals import on_stop_signal
@@ -32,6 +31,7 @@ def arm_failpoints() -> None:
 def run_until_signal[Result](
     work: Coroutine[Any, Any, Result],
     interrupted: str = "interrupted",
+    loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None,
 ) -> Result:
     """Run ``work``. SIGINT and SIGTERM cancel it, so that it can clean up.
 
@@ -52,7 +52,7 @@ def run_until_signal[Result](
 
     _tune_allocator()
     try:
-        with asyncio.Runner(loop_factory=new_event_loop) as runner:
+        with asyncio.Runner(loop_factory=loop_factory) as runner:
             return runner.run(run())
     except asyncio.CancelledError:
         if not received:
