@@ -21,6 +21,7 @@ from sos.catalog.schema.results import Done, Rejection
 from sos.link import CoreLink, NodeState
 from sos.link import protocol as m
 from sos.link.address import LinkAddress
+from sos.link.key_filter import FILTER_BYTES, filter_of
 from sos.link.protocol import Answer, FrameBuffer, encode_frame
 from sos.link.server import GatewayConnection, LinkHandler, LinkServer
 
@@ -248,6 +249,36 @@ def test_a_caller_during_a_round_waits_for_the_next(tmp_path: Path) -> None:
         script.connection.send(m.BarrierPassed(second.round_number, 2, 60))
         barrier = await late
         assert (barrier.generation, barrier.index) == (2, 60)
+
+    _run(tmp_path, test)
+
+
+def test_only_a_read_of_a_skipped_key_waits_for_apply(tmp_path: Path) -> None:
+    """P8: key barriers have their own rounds, which also survive a failure and a core restart."""
+
+    async def test(script: Script, link: CoreLink) -> None:
+        listing = asyncio.create_task(link.barrier())
+        await script.next(m.BarrierRequest)
+        written = asyncio.create_task(link.barrier(("bucket", "written")))
+        other = asyncio.create_task(link.barrier(("bucket", "other")))
+        assert (await script.next(m.BarrierRequest)).is_for_keys
+        script.connection.transport.abort()
+        full = await script.next(m.BarrierRequest)
+        failed = await script.next(m.BarrierRequest)
+        script.connection.send(m.BarrierFailed(failed.round_number, is_for_keys=True))
+        again = await script.next(m.BarrierRequest)
+        keys = filter_of(("bucket", "written")).to_bytes(FILTER_BYTES)
+        script.connection.send(m.KeyBarrierPassed(again.round_number, 1, 50, 60, keys))
+
+        barrier = await other
+        assert (barrier.index, barrier.read_index, link.applied_index) == (50, 60, 50)
+        assert not listing.done()
+        script.connection.send(m.BarrierPassed(full.round_number, 1, 55))
+        assert (await listing).index == 55
+        last = await script.next(m.BarrierRequest)
+        assert not written.done()
+        script.connection.send(m.BarrierPassed(last.round_number, 1, 60))
+        assert (await written).index == 60
 
     _run(tmp_path, test)
 
