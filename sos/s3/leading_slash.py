@@ -117,7 +117,8 @@ async def _must_drop(session: CatalogSession, name: str, keys: Iterable[str]) ->
         bucket = session.lookups.bucket(view, name)
         return bucket is not None and bucket.drops_leading_slash
 
-    return any(key.startswith("/") for key in keys) and await session.read_unauthorized(has_setting)
+    has_slash = any(key.startswith("/") for key in keys)
+    return has_slash and await session.read_settings(name, has_setting)
 
 
 def _stored_step(step: Step) -> Step:

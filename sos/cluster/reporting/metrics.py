@@ -153,7 +153,8 @@ class CoreMetrics:
         )
         gauge("sos_core_entries", "Entries proposed", lambda: proposer.entries_count)
         barriers = self._metrics.histogram(
-            "sos_barrier_seconds", "Duration of successful read barriers, including the local apply"
+            "sos_barrier_seconds",
+            "Duration of successful read barriers, including any wait for apply",
         )
         member.consensus.barriers.on_passed = barriers.observe
         commits = self._metrics.histogram(

@@ -15,8 +15,9 @@ sure of that:
 3. An entry adds the keys that its commands declare (``footprints``). Any other command adds all
    keys, as do a member list, a rise of the feature level, and an entry that was not examined.
 
-4. Only the first attempt of a GET or HEAD skips entries, and only in a bucket without object lock
-   that is not a snapshot (``CatalogClient.read``). Every other read waits until C is applied.
+4. Only the first attempt of a GET or HEAD skips entries, and the reads of a bucket's settings that
+   precede it. Even those wait until C is applied if the bucket is a snapshot, or has object lock or
+   a running rollback (``CatalogClient.read``). Every other read always waits.
 """
 
 from collections import deque

@@ -109,7 +109,7 @@ from sos.status.drive_types import DriveStatus
 
 # Raft gathers entries for this long before it applies them in one catalog transaction. A
 # transaction has a fixed cost of about 0.9 ms of CPU, mostly in the kernel, so larger batches are
-# cheaper per write. Reads are not delayed, because a barrier forces the entries that it needs.
+# cheaper per write. Reads are not delayed, because a barrier forces or skips the entries.
 _APPLY_GATHER_S: Final = 0.04
 
 

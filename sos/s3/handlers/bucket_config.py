@@ -514,7 +514,7 @@ class SettingHandlers:
     async def _cors_rules(self, head: RequestHead, target: Target) -> tuple[CorsRule, ...]:
         """Return the bucket's CORS rules. If it has none, MinIO mode allows its origins."""
         session = self._sessions.internal()  # CORS rules apply before authentication
-        stored = await self._buckets.find_setting_of(session, target.bucket, BucketSetting.CORS)
+        stored = await self._buckets.find_cors(session, target.bucket)
         if stored is not None:
             return unpack_cors(stored)
         origin = head.headers["origin"]

@@ -64,24 +64,27 @@ class BucketChecker:
         self._cluster = cluster
 
     async def check_owner(
-        self, exchange: Exchange, bucket: str, expected_owner: str | None
+        self, exchange: Exchange, bucket: str, expected_owner: str | None, key: str | None = None
     ) -> None:
         """Enforce ``x-amz-expected-bucket-owner``, which is a canonical id or an account number.
 
-        Raises: AccessDenied, NoSuchBucket.
+        ``key`` is as in ``find_bucket``. Raises: AccessDenied, NoSuchBucket.
         """
         if expected_owner is None:
             return
-        owner = self._cluster.canonical_id((await self.find_bucket(exchange, bucket)).owner)
+        owner = self._cluster.canonical_id((await self.find_bucket(exchange, bucket, key)).owner)
         if expected_owner not in (owner, account_number(owner)):
             raise AccessDenied
 
-    async def find_bucket(self, exchange: Exchange, bucket: str) -> BucketRecord:
+    async def find_bucket(
+        self, exchange: Exchange, bucket: str, key: str | None = None
+    ) -> BucketRecord:
         """Read the bucket, and authorize the request in that view.
 
+        A GET or HEAD passes its ``key``, and then waits for no write to another key.
         Raises: NoSuchBucket, NotAllowed.
         """
-        record = await self._buckets.find(exchange.session, exchange.access_key, bucket)
+        record = await self._buckets.find(exchange.session, exchange.access_key, bucket, key)
         if isinstance(record, Rejection):
             raise rejected(record, exchange, bucket)
         return record

@@ -126,8 +126,8 @@ class ObjectReadHandlers:
         with_body: bool,
         is_retry: bool = False,
     ) -> FoundObject:
-        if operation.expected_owner is not None:
-            await self._checker.check_owner(exchange, operation.bucket, operation.expected_owner)
+        if (owner := operation.expected_owner) is not None:
+            await self._checker.check_owner(exchange, operation.bucket, owner, operation.key)
         target = ObjectRef(
             exchange.access_key,
             operation.bucket,

@@ -67,16 +67,19 @@ class BucketService:
         return await session.check(query)
 
     async def find(
-        self, session: CatalogSession, access_key: AccessKeyId, bucket: str
+        self, session: CatalogSession, access_key: AccessKeyId, bucket: str, key: str | None = None
     ) -> BucketRecord | Rejection:
-        """Return the bucket's current record."""
+        """Return the bucket's current record.
+
+        A GET or HEAD passes its ``key``. The record's counters may then lack writes to other keys.
+        """
 
         def query(view: View) -> BucketRecord | Rejection:
             if not session.lookups.is_valid_key(view, access_key):
                 return Rejection.INVALID_ACCESS_KEY
             return session.lookups.bucket(view, bucket) or Rejection.NO_SUCH_BUCKET
 
-        return await session.read(query)
+        return await session.read(query, None if key is None else (bucket, key))
 
     async def list_all(
         self,
@@ -176,6 +179,13 @@ class BucketService:
     ) -> bytes | None:
         """Like ``find_setting``, but check no access key, and return None for a missing bucket."""
         found = await session.read(lambda view: self._setting(session, view, bucket, setting))
+        return None if isinstance(found, Rejection) else found
+
+    async def find_cors(self, session: CatalogSession, bucket: str) -> bytes | None:
+        """Return the bucket's CORS rules, if it exists and has any. Nothing is authorized."""
+        found = await session.read_settings(
+            bucket, lambda view: self._setting(session, view, bucket, BucketSetting.CORS)
+        )
         return None if isinstance(found, Rejection) else found
 
     def _setting(

@@ -195,6 +195,13 @@ class CatalogSession:
         """Like ``read``, but do not authorize the request in the view."""
         return self._catalog.read(self._authorized(None, query))
 
+    def read_settings[T](self, bucket: str, query: Callable[[View], T]) -> Awaitable[T]:
+        """Like ``read_unauthorized``, for a ``query`` that reads only the settings of ``bucket``.
+
+        It waits for no write to an object, because no object has the empty key.
+        """
+        return self._catalog.read(self._authorized(None, query), (bucket, ""), self._note_skipped)
+
     async def check(self, query: Callable[[View], Rejection | None]) -> Rejection | None:
         """Authorize a write early, and return the rejection that ``query`` predicts, if any.
 
