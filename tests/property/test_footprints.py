@@ -21,6 +21,7 @@ from sos.catalog.rules.objects import multipart
 from sos.catalog.rules.objects.versions import has_lock
 from sos.catalog.schema import commands as c
 from sos.catalog.schema import keys
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.footprints import FOOTPRINTS, changed_keys, no_keys
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import NULL_VERSION, BucketSetting
@@ -38,7 +39,7 @@ from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.auth.callers import Callers
 from sos.service.catalog_access.client import CatalogClient
 from sos.service.catalog_access.session import SessionFactory
-from sos.service.objects.parts import find_segments, stored_segment
+from sos.service.objects.parts import find_segments, segment_of
 from sos.service.objects.reader import ObjectReader
 from sos.service.objects.requests import ObjectRef
 from sos.service.replicas.peers import MemberAddresses
@@ -168,7 +169,7 @@ def _versions(view, bucket, key):
 
 def _segments(view, record):
     if record.manifest is None:
-        return [stored_segment(view, record)]
+        return [segment_of(view, extent) for extent in extents_of(record)]
     manifest = view.manifest(record.manifest)
     segments = find_segments(view, record.manifest, manifest, 0, record.size_bytes)
     assert segments is not None, "P8: an object has lost its parts"
