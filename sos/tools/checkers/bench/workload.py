@@ -4,7 +4,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Awaitable, Iterator, Sequence
-from itertools import count, cycle
+from itertools import cycle
 from typing import Final
 
 from msgspec import Struct
@@ -25,6 +25,15 @@ _METHODS: Final = {
 }
 _FAILURE_PAUSE_S: Final = 0.05
 _DRAIN_S: Final = 5.0
+
+
+def method_cycle(operation: Operation, number: int) -> Iterator[str]:
+    """Return the endless sequence of methods that connection ``number`` sends."""
+    methods = _METHODS[operation]
+    # Connections start at different points of the mix, but always write before they delete.
+    starts = [at for at, method in enumerate(methods) if at == 0 or method == "PUT"]
+    start = starts[number % len(starts)]
+    return cycle(methods[start:] + methods[:start])
 
 
 class Sample(Struct, frozen=True, kw_only=True):
@@ -118,11 +127,7 @@ class Workload:
         keys = [stored_key(self._load.size_bytes, index) for index in range(len(bodies))]
         prefix = f"write/{secrets.token_hex(6)}"
         written = ""
-        methods = _METHODS[self._load.operation]
-        # Connections start at different points of the mix, but always write before they delete.
-        starts = [at for at, method in enumerate(methods) if at == 0 or method == "PUT"]
-        start = starts[number % len(starts)]
-        for step, method in zip(count(number), cycle(methods[start:] + methods[:start])):
+        for step, method in enumerate(method_cycle(self._load.operation, number), start=number):
             index = step % len(bodies)
             if method == "GET":
                 yield client.get(keys[index], bodies[index])
