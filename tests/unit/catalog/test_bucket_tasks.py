@@ -63,6 +63,7 @@ from sos.catalog.schema.snapshots.history import (
 from sos.catalog.schema.transaction import CopyKey, KeyCondition
 from sos.catalog.store.listing import list_versions
 from sos.catalog.store.listing.changes import read_changes
+from sos.catalog.store.listing.list_acls import AclPosition, list_acls
 from sos.shared.lifecycle_rule import DAY_MS, LifecycleRule
 from tests.support.catalog.tasks import (
     LOCK,
@@ -129,6 +130,14 @@ def trim(catalog):
     for owner in owners:
         while catalog.do(TrimHistory(bucket_id=owner.bucket_id, now_ms=NOW)).existed:
             pass
+
+
+def test_search_for_acls_passes_deleted_keys_during_a_rollback(catalog):
+    have_accident(catalog)
+    catalog.do(ROLLBACK)
+
+    with catalog.store.view() as view:
+        assert list_acls(view.transaction, view.bucket("bucket"), AclPosition(), 100) == ([], None)
 
 
 @pytest.mark.parametrize("versioning", Versioning)

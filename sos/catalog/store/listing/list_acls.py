@@ -15,6 +15,7 @@ from sos.catalog.schema.model import (
     UploadRecord,
 )
 from sos.catalog.schema.records import decode_object, has_acl_and_older
+from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.listing.list_objects import visible_rows
 from sos.catalog.store.listing.list_uploads import list_uploads
@@ -89,7 +90,8 @@ def _versions(
     """Yield the fields of each version's position, and its record if it has an ACL or an owner."""
     rows = visible_rows(transaction, bucket.bucket_id, b"", start.key, bucket.switch)
     for key, row_key, value in rows:
-        has_acl, has_older = has_acl_and_older(row_key, value)
+        is_absent = row_key.startswith(IMAGE_KEYS)  # Only during a switch.
+        has_acl, has_older = (False, False) if is_absent else has_acl_and_older(row_key, value)
         is_resumed = key == start.key
         if not is_resumed:
             yield key, b"", decode_object(row_key, value) if has_acl else None
