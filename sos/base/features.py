@@ -66,6 +66,7 @@ LIMITS_BELOW_LEVEL: Final = (
     "and gets 503 after 15 s. Events for a failing webhook, or from that last moment, can be "
     "dropped, and only the log reports that.",
     "UploadPartCopy, and CopyObject of a multipart object, store the bytes a second time.",
+    "Listings, diffs, forks and rollbacks of a snapshot read the history of each temporary file.",
     "A form upload is reported as `ObjectCreated:Put`.",
     "A store that returns to an earlier state reuses version ids and event ids, unless it is a "
     "single node and you run `sos rejoin --moved`.",

@@ -57,13 +57,14 @@ _REQUIRED_LAYERS = {
     range(177, 181): [_UNIT],
     range(181, 183): [_CLUSTER],
     range(183, 184): [_UNIT, _SIM],
+    range(184, 187): [_UNIT],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 184)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 187)]
 
 
 @each_mutant

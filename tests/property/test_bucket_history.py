@@ -14,6 +14,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from sos.base.crypto.key_wrapping import WrappedKey
+from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.names.snapshot_names import alias_of
 from sos.catalog.rules.history import reads
 from sos.catalog.rules.task_state import find_task
@@ -78,6 +79,7 @@ WEIGHTS = {
     "cancel": 2,
     "trim": 3,
     "rotate": 2,
+    "raise_level": 1,
     "delete_bucket": 0.3,
 }
 
@@ -403,6 +405,9 @@ class History:
             self.master_key = self.next_master_keys.pop()
             self.catalog.do(commands.AdoptMasterKey(key_id=self.master_key, replaces=state.current))
 
+    def raise_level(self):
+        self.catalog.do(commands.RaiseLevel(level=LEVEL_SAFE_DEFAULTS))
+
     def forget_history(self):
         while self.bucket.snapshots:
             self.delete_snapshot()
@@ -514,7 +519,9 @@ def run_history(first, seeds):
 
 
 histories = given(
-    first=st.lists(st.sampled_from(["set_versioning", "set_window", "end_feed"]), unique=True),
+    first=st.lists(
+        st.sampled_from(["set_versioning", "set_window", "end_feed", "raise_level"]), unique=True
+    ),
     seeds=st.lists(st.integers(0, 9999), min_size=50, max_size=90),
 )
 

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import takewhile
 from typing import Final
 
 from sos.catalog.schema import keys, records
@@ -15,8 +16,10 @@ from sos.catalog.schema.snapshots.history_tables import (
     HISTORIES,
     IMAGE_KEYS,
     IMAGE_LOG,
+    LOG_BLOCKS,
     SNAPSHOT_ORDER,
     SNAPSHOTS,
+    packed,
 )
 from sos.catalog.schema.tables import RUNNING_TASKS
 from sos.catalog.store.reading.row_reader import RowReader
@@ -26,6 +29,7 @@ _MIRROR_TABLES: Final = (MIRRORS.prefix, LEFTOVERS.prefix)
 HISTORY_INDEXES: Final = (
     *_MIRROR_TABLES,
     IMAGE_LOG.prefix,
+    LOG_BLOCKS.prefix,
     *IMAGE_KEYS,
     SNAPSHOTS.prefix,
     SNAPSHOT_ORDER.prefix,
@@ -73,7 +77,8 @@ class HistoryAudit:
     def take_image(self, row_key: bytes, record: ObjectRecord) -> str:
         bucket_id, _, until = image = history_tables.image_id(row_key)
         span = self._rows.get(IMAGE_LOG, image)
-        if span is None or (newest := self._rows.newest_image(bucket_id, span.key)) < until:
+        newest = 0 if span is None else self._rows.key_history(bucket_id, span.key).newest
+        if newest < until:
             return "is a before-image that an index lacks"
         self._found[bucket_id, "image_count"] += 1
         self._found[bucket_id, "retained_bytes"] += record.size_bytes
@@ -88,12 +93,22 @@ class HistoryAudit:
             return self._take_snapshot(row_key, value)
         if row_key.startswith(_MIRROR_TABLES):
             return self._take_mirror(row_key, value)
+        if row_key.startswith(LOG_BLOCKS.prefix):
+            return self._take_block(row_key, value)
         if is_pointer(row_key, IMAGE_KEYS):
             records.decode_pointer(row_key, value)
         else:  # The audit of the row's before-image or snapshot decodes it.
             is_key = row_key.startswith(IMAGE_KEYS)
             self._surplus[IMAGE_KEYS.root if is_key else row_key[: keys.PREFIX_BYTES]] += 1
         return ""
+
+    def _take_block(self, row_key: bytes, value: bytes) -> str:
+        block = LOG_BLOCKS.decode(row_key, value)
+        log = IMAGE_LOG.prefix + row_key[keys.PREFIX_BYTES : -len(packed(block.start))]
+        end = log + packed(block.end + 1)
+        rows = self._rows.scan_rows(log, log + packed(block.start))
+        row_count = sum(1 for _ in takewhile(lambda row: row[0] < end, rows))
+        return "" if row_count == block.row_count else "disagrees with the rows that it summarizes"
 
     def _take_snapshot(self, row_key: bytes, value: bytes) -> str:
         snapshot = SNAPSHOTS.decode(row_key, value)

@@ -29,7 +29,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.results import BucketUsage, Result, SavedResult
 from sos.catalog.schema.security.master_keys import MasterKeyState, RewrappedRow
-from sos.catalog.schema.snapshots.history import ImageSpan
+from sos.catalog.schema.snapshots.history import ImageSpan, KeyHistory
 from sos.catalog.schema.tables import Table
 
 
@@ -76,8 +76,8 @@ class CatalogView(Rows, Protocol):
         """Yield keys in order, each with its ``object_at``."""
         ...
 
-    def newest_image(self, bucket_id: int, key: str) -> int:
-        """Return the number of the last change of ``key`` that has a before-image, or 0."""
+    def key_history(self, bucket_id: int, key: str) -> KeyHistory:
+        """Return the numbers of the before-images of ``key``."""
         ...
 
     def setting(self, bucket_id: int, setting: BucketSetting) -> bytes | None:
@@ -236,6 +236,7 @@ class AddImage(Struct, frozen=True):
     bucket_id: int
     span: ImageSpan
     record: ObjectRecord
+    created: int  # As in ``KeyHistory``.
 
 
 class RemoveImage(Struct, frozen=True):

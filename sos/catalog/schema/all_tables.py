@@ -81,7 +81,9 @@ The tables are listed below as "name (key): value".
 - ``history_images`` (bucket id, key hash, number): A before-image, encoded like a current version.
 - ``history_log`` (bucket id, number, key hash): Its S3 key and span.
 - ``history_keys``, ``history_keys_deep`` (bucket id, S3 key): The number of the key's newest
-  before-image.
+  before-image. Version 2 adds the number at which the key was created.
+- ``history_blocks`` (bucket id, number): A summary of consecutive rows of ``history_log``. From
+  level 22.
 - ``history_marks`` (bucket id, window, second): The number of the state at the start of that
   second.
 - ``history_last_tags`` (bucket id, digests of key and ETag, number): The later tags of the object

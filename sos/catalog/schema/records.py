@@ -164,6 +164,7 @@ _MARKER_STARTS: Final = (
     pack((33, 2, True, *range(20)))[:6],
     pack((33, 4, True, *range(22)))[:6],
     pack((221, 1, 0))[:4],  # A key that has only before-images (``history_tables.IMAGE_KEYS``).
+    pack((221, 2, 0, 0))[:4],
 )
 # ``is_marker_row`` is False for any row whose body starts otherwise. A listing tests this first.
 POSSIBLE_MARKER_STARTS: Final = _MARKER_STARTS + _OBJECT.extended_starts

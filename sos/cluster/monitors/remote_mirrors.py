@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import structs
 
 from sos.catalog.rules.history.leased_snapshots import is_confirmed, leases_of
-from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.rules.history.log_blocks import spans_after
 from sos.catalog.schema.mirroring.mirror_leases import MirrorLease
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.model import AccessKeyId, BucketRecord
@@ -62,7 +62,9 @@ def _describe(
 ) -> RemoteMirror:
     reached_ms = lease.reached_ms
     has_newest = is_confirmed(view, bucket, lease)
-    is_current = has_newest and not any(spans_after(view, bucket.bucket_id, lease.snapshots[0]))
+    is_current = has_newest and not any(
+        spans_after(view.scan_rows, bucket.bucket_id, lease.snapshots[0])
+    )
     lag_s = 0 if is_current else max(0, now_ms - reached_ms) // 1000 + 1
     contact_s = max(0, now_ms - lease.renewed_ms) // 1000
     is_stuck = now_ms - lease.advanced_ms > _LATE_S * 1000

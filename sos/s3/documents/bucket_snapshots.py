@@ -4,7 +4,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from sos.catalog.rules.history.reads import CURSOR_BYTES, DiffPage, window_start_ms
+from sos.catalog.rules.history.log_blocks import CURSOR_BYTES
+from sos.catalog.rules.history.reads import DiffPage, window_start_ms
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask, LostObject
 from sos.catalog.schema.snapshots.history import BucketSnapshot, ReleaseState

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import Struct
 
 from sos.base.limits import LIST_KEYS_MAX, MIB
-from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.rules.history.log_blocks import changed_keys
 from sos.catalog.schema.commands import Position
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.mirroring.mirror_tables import RESENT_BYTES_MAX
@@ -76,15 +76,15 @@ class PageReader:
         view = self._view
         bucket_id = self._bucket_id
         query = self._query
-        for cursor, span in spans_after(view, bucket_id, query.base, bytes.fromhex(query.cursor)):
-            if span.until > query.snapshot:
-                return
+        after = bytes.fromhex(query.cursor)
+        keys = changed_keys(view.scan_rows, bucket_id, query.base, query.snapshot, after)
+        for cursor, key in keys:
             entry = None
-            if span.since <= query.base:
-                if record := view.object_at(bucket_id, span.key, query.snapshot):
-                    entry = self._entry(span.key, record)
-                elif view.object_at(bucket_id, span.key, query.base):
-                    entry = Entry(key=span.key, version=None)
+            if key is not None:
+                if record := view.object_at(bucket_id, key, query.snapshot):
+                    entry = self._entry(key, record)
+                elif view.object_at(bucket_id, key, query.base):
+                    entry = Entry(key=key, version=None)
             yield cursor.hex(), entry
 
     def _entry(self, key: str, record: ObjectRecord) -> Entry:

@@ -48,7 +48,7 @@ from sos.base.timing.clock import Clock
 from sos.catalog.rules.buckets.encryption_default import has_cluster_default
 from sos.catalog.rules.buckets.lifecycle import is_paused
 from sos.catalog.rules.history.leased_snapshots import is_confirmed, leased, leases_of
-from sos.catalog.rules.history.reads import spans_after
+from sos.catalog.rules.history.log_blocks import spans_after
 from sos.catalog.rules.mirror.settings import basis_of
 from sos.catalog.schema.buckets.bucket_aspects import MIRRORED_SETTINGS
 from sos.catalog.schema.mirroring.mirror_leases import MirrorLease, SetMirrorLease
@@ -289,7 +289,7 @@ class MirrorSource(Struct, frozen=True, kw_only=True):
         if bucket is None or lease is None:
             return True
         is_held = any(snapshot.number == self.base for snapshot in leased(view, bucket, [lease]))
-        return not is_held or any(spans_after(view, bucket.bucket_id, self.base))
+        return not is_held or any(spans_after(view.scan_rows, bucket.bucket_id, self.base))
 
     def _is_revised(self, view: View) -> bool:
         bucket = view.bucket(self.call.bucket)

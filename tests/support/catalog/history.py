@@ -46,7 +46,7 @@ def assert_no_history(catalog):
     assert catalog.bucket().history is None
     with catalog.store.view() as view:
         assert [
-            keys.TABLES[n] for n in (*range(0xA0, 0xA9), 0xAF) if view.has_rows(bytes([n]))
+            keys.TABLES[n] for n in (*range(0xA0, 0xAA), 0xAF) if view.has_rows(bytes([n]))
         ] == []
 
 

@@ -49,6 +49,7 @@ _PARTITIONED_CLUSTER: Final = "test_partitioned_nodes_stay_consistent"
 _GROUP_COMMIT: Final = "test_power_loss_after_a_group_commit"
 _ELECTION: Final = "test_voter_rejects_a_candidate_without_acknowledged_entries"
 _HISTORY_MODEL = "test_snapshots_diffs_forks_and_rollbacks_equal_the_model"
+_HISTORY_BLOCKS = "test_skipping_temporary_keys_changes_no_answer"
 _HISTORY_FAILOVERS = "test_snapshots_forks_and_rollbacks_survive_failovers"
 _FREQUENT_READS: Final = "test_frequent_reads_are_never_stale_under_random_faults"
 _DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
@@ -1276,7 +1277,7 @@ MUTANTS: Final = (
         name="M95",
         bug="A diff reports a key once for each of its changes.",
         promises=("P29",),
-        edits=[Edit("diff", "span.since <= first", "True", uses="spans_after")],
+        edits=[Edit("changed_keys", "span.since <= first", "True", uses="spans_after")],
         tests={"property": [_HISTORY_MODEL]},
     ),
     Mutant(
@@ -1443,7 +1444,7 @@ MUTANTS: Final = (
         name="M116",
         bug="The source's differences leave out deletions.",
         promises=("P33",),
-        edits=[Edit("PageReader._differences", "Entry(key=span.key, version=None)", "None")],
+        edits=[Edit("PageReader._differences", "Entry(key=key, version=None)", "None")],
         tests={"integration": [_MIRRORED_BANK]},
     ),
     Mutant(
@@ -2014,5 +2015,27 @@ MUTANTS: Final = (
             "unit": ["test_body_without_references_is_not_shared"],
             "sim": ["test_source_collected_before_the_commit_is_not_shared"],
         },
+    ),
+    # Blocks of history
+    Mutant(
+        name="M184",
+        bug="A reader skips a block whose keys were deleted only after its later state.",
+        promises=("P29",),
+        edits=[Edit("_is_idle", "block.last_deletion <= last", "True")],
+        tests={"property": [_HISTORY_BLOCKS]},
+    ),
+    Mutant(
+        name="M185",
+        bug="A block's summary does not count a deleted key that is written again.",
+        promises=("P29",),
+        edits=[Edit("ImageRecorder.writes", "created and change", "created and change < 0")],
+        tests={"property": [_HISTORY_BLOCKS]},
+    ),
+    Mutant(
+        name="M186",
+        bug="During a rollback, a diff omits the keys that the rollback has already deleted.",
+        promises=("P29",),
+        edits=[Edit("diff", "bucket.switch.number", "last", uses="changed_keys")],
+        tests={"property": [_HISTORY_BLOCKS]},
     ),
 )

@@ -54,11 +54,11 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.results import MemberReplicas
-from sos.catalog.schema.snapshots.history import RepairMarks
+from sos.catalog.schema.snapshots.history import KeyHistory, RepairMarks
 from sos.catalog.schema.snapshots.history_tables import (
     IMAGE_KEYS,
-    decode_newest_image,
-    encode_newest_image,
+    decode_key_history,
+    encode_key_history,
 )
 from sos.catalog.schema.tables import ACCOUNTS, BUCKET_PART_BYTES, UPLOAD_PART_BYTES, PartBytes
 from sos.catalog.schema.trusted_time import ClockJump, RecordTime, TrustedTime
@@ -395,9 +395,15 @@ CASES: dict[str, Case] = {
     ),
     "history_key": (
         keys.tree_key(IMAGE_KEYS, 2, b"key"),
-        encode_newest_image(9),
-        decode_newest_image,
-        9,
+        encode_key_history(KeyHistory(9)),
+        decode_key_history,
+        KeyHistory(9),
+    ),
+    "history_key_2": (
+        keys.tree_key(IMAGE_KEYS, 2, b"key"),
+        encode_key_history(KeyHistory(9, created=7)),
+        decode_key_history,
+        KeyHistory(9, created=7),
     ),
     **{
         name: (table.row_key(key), table.encode(record), table.decode, record)

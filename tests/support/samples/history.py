@@ -32,6 +32,7 @@ from sos.catalog.schema.snapshots.history import (
     HistoryOwner,
     ImageSpan,
     LastTags,
+    LogBlock,
     ReleaseState,
     SetHistoryWindow,
     TimeMark,
@@ -139,6 +140,11 @@ HISTORY_ROWS = {
         FINISHED_TASKS,
         9,
         replace(_TASK, lost_count=2, lost_objects=(LostObject(key="k", is_kept=True),)),
+    ),
+    "history_block": (
+        tables.LOG_BLOCKS,
+        (2, 5),
+        LogBlock(start=5, end=9, row_count=3, oldest=4, existing=1, last_deletion=11),
     ),
     "finished_task": (FINISHED_TASKS, 9, _TASK),
     "snapshot_schedule": (

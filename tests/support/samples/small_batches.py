@@ -3,7 +3,8 @@
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from sos.catalog.rules.history import reads, task_steps, trimming
+from sos.catalog.rules.history import log_blocks, reads, task_steps, trimming
+from sos.catalog.store.reading import past_rows
 
 
 @contextmanager
@@ -12,5 +13,7 @@ def small_batches():
         patch.object(task_steps, "STEP_ROWS_MAX", 2),
         patch.object(trimming, "TRIM_ROWS_MAX", 2),
         patch.object(reads, "SCAN_ROWS_MAX", 3),
+        patch.object(log_blocks, "BLOCK_ROWS", 2),
+        patch.object(past_rows, "TURN_KEYS", 4),
     ):
         yield

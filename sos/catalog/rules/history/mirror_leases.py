@@ -11,7 +11,8 @@ from sos.catalog.rules.history.leased_snapshots import (
     removable,
     snapshot_name,
 )
-from sos.catalog.rules.history.reads import snapshots_of, spans_after
+from sos.catalog.rules.history.log_blocks import spans_after
+from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.history.snapshots import add_snapshot, remove_snapshot
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.view import CatalogView, Decision, PutBucket, PutRow, Write
@@ -115,7 +116,7 @@ def _reached_ms(
         if snapshot.number != command.base:
             continue
         times_ms.append(snapshot.time_ms)
-        is_still_current = not any(spans_after(view, bucket.bucket_id, snapshot.number))
+        is_still_current = not any(spans_after(view.scan_rows, bucket.bucket_id, snapshot.number))
         if is_still_current:
             times_ms.append(command.now_ms)
     return max(times_ms, default=0)

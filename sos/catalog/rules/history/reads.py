@@ -2,7 +2,7 @@
 
 Each row of ``history_log`` holds the *span* of numbers at which its before-image was current. A
 diff reads the rows between its two numbers, and compares the keys whose span includes the earlier
-one. It thus finds each key once, in the order of the changes.
+one. It thus finds each key once, in the order of the changes. ``log_blocks`` skips temporary keys.
 """
 
 from collections.abc import Iterator
@@ -16,9 +16,9 @@ from sos.base.names.snapshot_names import (
     split_window_alias,
     window_alias,
 )
+from sos.catalog.rules.history.log_blocks import changed_keys, cursor_after, cursor_number
 from sos.catalog.rules.view import CatalogView, Rows
 from sos.catalog.schema.fields import NUMBER_MAX
-from sos.catalog.schema.keys import NODE_BYTES
 from sos.catalog.schema.model import (
     BucketRecord,
     BucketSetting,
@@ -28,10 +28,9 @@ from sos.catalog.schema.model import (
     Versioning,
     Window,
 )
-from sos.catalog.schema.snapshots.history import BucketSnapshot, HistoryOwner, ImageSpan, TimeMark
+from sos.catalog.schema.snapshots.history import BucketSnapshot, HistoryOwner, TimeMark
 from sos.catalog.schema.snapshots.history_tables import (
     HISTORIES,
-    IMAGE_LOG,
     SNAPSHOT_ORDER,
     SNAPSHOTS,
     TIME_MARKS,
@@ -39,7 +38,6 @@ from sos.catalog.schema.snapshots.history_tables import (
 )
 from sos.catalog.schema.tables import Table
 
-CURSOR_BYTES: Final = 8 + NODE_BYTES
 SCAN_ROWS_MAX: Final = 1000  # A page of a diff ends after about this many changes, even if empty.
 
 
@@ -153,19 +151,6 @@ class DiffPage(NamedTuple):
     cursor: bytes | None
 
 
-def spans_after(
-    view: Rows, bucket_id: int, number: int, cursor: bytes = b""
-) -> Iterator[tuple[bytes, ImageSpan]]:
-    """Yield the cursor and span of each before-image written after ``number`` and ``cursor``.
-
-    Each key that has changed since a kept ``number`` has exactly one span with ``since <= number``.
-    """
-    prefix = IMAGE_LOG.prefix + packed(bucket_id)
-    start = max(packed(number + 1), cursor[:CURSOR_BYTES] + b"\0")
-    for row_key, stored in view.scan_rows(prefix, prefix + start):
-        yield row_key[len(prefix) :], IMAGE_LOG.decode(row_key, stored)
-
-
 def diff(
     view: CatalogView,
     bucket: BucketRecord,
@@ -183,22 +168,23 @@ def diff(
     """
     first, last = sorted((old, NUMBER_MAX if new is None else new))
     target = bucket if new is None else bucket_at(bucket, new)
+    # During a switch, readers still see the keys that have been deleted since its start.
+    absent_from = last if new is not None or bucket.switch is None else bucket.switch.number
     found: list[Difference] = []
     last_scanned = first
-    for scanned, (place, span) in enumerate(spans_after(view, bucket.bucket_id, first, cursor)):
-        if span.until > last:
-            break
+    keys = changed_keys(view.scan_rows, bucket.bucket_id, first, last, cursor, absent_from)
+    for scanned, (place, key) in enumerate(keys):
         if len(found) >= limit:
             return DiffPage(found, cursor)
-        if scanned >= SCAN_ROWS_MAX and span.until > last_scanned:
-            return DiffPage(found, packed(last_scanned).ljust(CURSOR_BYTES, b"\xff"))
+        if scanned >= SCAN_ROWS_MAX and cursor_number(place) > last_scanned:
+            return DiffPage(found, cursor_after(last_scanned))
         cursor = place
-        last_scanned = span.until
-        if span.since <= first and span.key.startswith(prefix):
-            before = view.object_at(bucket.bucket_id, span.key, old)
-            after = view.visible_object(target, span.key)
+        last_scanned = cursor_number(place)
+        if key is not None and key.startswith(prefix):
+            before = view.object_at(bucket.bucket_id, key, old)
+            after = view.visible_object(target, key)
             if not is_same_object(before, after):
-                found.append(Difference(span.key, before, after if _content(after) else None))
+                found.append(Difference(key, before, after if _content(after) else None))
     return DiffPage(found, None)
 
 

@@ -17,11 +17,15 @@ at or after it, or the current state if there is none. An idle bucket writes no 
   rollback began. A snapshot from that mark reports this time.
 """
 
-from sos.base.features import LEVEL_PROTECTION
+from collections.abc import Iterator, Mapping
+
+from sos.base.features import LEVEL_PROTECTION, LEVEL_SAFE_DEFAULTS
 from sos.catalog.rules.history.last_tags import place_for_tags
+from sos.catalog.rules.history.log_blocks import BlockChanges
 from sos.catalog.rules.view import AddImage, CatalogView, PutRow, Write
+from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import BucketRecord, ObjectRecord, Window
-from sos.catalog.schema.snapshots.history import ImageSpan, LastTags, TimeMark
+from sos.catalog.schema.snapshots.history import ImageSpan, LastTags, LogBlock, TimeMark
 from sos.catalog.schema.snapshots.history_tables import IMAGES, LAST_TAGS, TIME_MARKS, key_digest
 from sos.catalog.schema.tables import RUNNING_TASKS
 
@@ -31,34 +35,41 @@ class ImageRecorder:
 
     __slots__ = (
         "_bucket",
+        "_has_blocks",
         "_kept_etags",
         "_keys",
         "_now_ms",
         "_number",
+        "_oldest",
         "_view",
+        "_writes",
         "history",
-        "writes",
     )
 
     def __init__(self, view: CatalogView, bucket: BucketRecord, number: int, now_ms: int) -> None:
         assert bucket.history is not None
         self.history = bucket.history
-        self.writes: list[Write] = []
+        self._writes: list[Write] = []
         self._view = view
         self._bucket = bucket
         self._number = number
         self._now_ms = now_ms
-        self._keys: set[str] = set()
+        self._has_blocks = view.level() >= LEVEL_SAFE_DEFAULTS
+        # For each changed key, ``KeyHistory.created`` and whether it had an object.
+        self._keys: dict[str, tuple[int, bool]] = {}
+        self._oldest = NUMBER_MAX  # ``LogBlock.oldest`` of this command's before-images.
         self._kept_etags: dict[str, str] = {}  # The ETags of this command's before-images, by key.
 
     def keep(self, key: str, record: ObjectRecord) -> bool:
         """Keep ``record`` if a snapshot or the window shows it, and return whether it is kept."""
         if key in self._keys:
             return False
-        self._keys.add(key)
         history = self.history
         window = history.window
-        since = self._view.newest_image(self._bucket.bucket_id, key)
+        since, created = self._view.key_history(self._bucket.bucket_id, key)
+        if self._has_blocks and not since and record.is_marker and not record.commit_index:
+            created = self._number
+        self._keys[key] = created, not record.is_marker
         if record.tags and since:
             self._keep_earlier_tags(key, record, since)
         if window is not None:
@@ -66,7 +77,9 @@ class ImageRecorder:
         elif since > history.newest:
             return False
         span = ImageSpan(key, since, self._number)
-        self.writes.append(AddImage(self._bucket.bucket_id, span, record))
+        self._writes.append(AddImage(self._bucket.bucket_id, span, record, created))
+        if created != self._number:
+            self._oldest = min(self._oldest, since)
         self._kept_etags[key] = record.etag
         self.history = history._replace(
             image_count=history.image_count + 1,
@@ -82,7 +95,29 @@ class ImageRecorder:
         own = (self._bucket.bucket_id, key_digest(key.encode()), self._number)
         is_kept_now = self._kept_etags.get(key) == record.etag
         if image := own if is_kept_now else place_for_tags(self._view, own, record):
-            self.writes.append(PutRow(LAST_TAGS, (image, record.etag), LastTags(record.tags)))
+            self._writes.append(PutRow(LAST_TAGS, (image, record.etag), LastTags(record.tags)))
+
+    def writes(self, current: Mapping[str, ObjectRecord | None]) -> Iterator[Write]:
+        """Yield all writes. ``current`` has each changed key's version after the command."""
+        yield from self._writes
+        if not self._has_blocks:
+            return
+        number = self._number
+        blocks = BlockChanges(self._view, self._bucket.bucket_id)
+        existing = 0
+        for key, (created, had_object) in self._keys.items():
+            record = current[key]
+            change = (record is not None and not record.is_marker) - had_object
+            if created == number:
+                existing += change
+            elif created and change:
+                blocks.count_existing(created, change, number)
+        if count := len(self._kept_etags):
+            rows = LogBlock(
+                start=number, end=number, row_count=count, oldest=self._oldest, existing=existing
+            )
+            blocks.append(rows, self.history.newest)
+        yield from blocks.writes()
 
     def _keep_earlier_tags(self, key: str, record: ObjectRecord, until: int) -> None:
         """Record tags that were changed below ``LEVEL_PROTECTION``, before they are lost."""
@@ -101,5 +136,5 @@ class ImageRecorder:
         frozen_ms = task.started_ms if task and task.prefix and task.options else None
         mark = TimeMark(window.opened, time_s, number, frozen_ms)
         key = (self._bucket.bucket_id, window.opened, time_s)
-        self.writes.append(PutRow(TIME_MARKS, key, mark, is_new=True))
+        self._writes.append(PutRow(TIME_MARKS, key, mark, is_new=True))
         return window._replace(unmarked_s=time_s + 1)

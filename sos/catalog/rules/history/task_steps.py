@@ -1,8 +1,8 @@
 """Finds, checks, applies and reverts one batch of the keys of a task. Pure.
 
-A rollback walks the log of before-images from its snapshot to its own start. Its cost therefore
-follows the bucket's changes, including those outside its prefix. It skips a key whose content,
-metadata and tags are already right.
+A rollback walks the log of before-images from its snapshot to its own start, and skips the blocks
+of temporary keys. Its cost therefore follows the keys that differ, including those outside its
+prefix. It does not write a key whose content, metadata and tags are already right.
 
 A restored object has a new Last-Modified, no ACL and the bucket's default retention. If versioning
 is enabled or suspended, a rollback only adds numbered versions and delete markers, so no object
@@ -10,12 +10,13 @@ lock can block it. From feature level 21 on, it never replaces a readable object
 """
 
 from copy import replace
-from itertools import islice, takewhile
+from itertools import islice
 from typing import Final
 
-from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_TRUSTED_TIME
+from sos.catalog.rules.history.log_blocks import changed_keys
 from sos.catalog.rules.history.lost_objects import Losses
-from sos.catalog.rules.history.reads import Difference, spans_after
+from sos.catalog.rules.history.reads import Difference
 from sos.catalog.rules.history.task_protection import (
     count_effects,
     encryption_conflict,
@@ -38,7 +39,8 @@ from sos.catalog.schema.snapshots.bucket_tasks import (
     TaskKind,
 )
 
-STEP_ROWS_MAX: Final = 256  # The keys or before-images that one command examines.
+STEP_ROWS_MAX: Final = 256  # The keys that one command examines.
+_SKIPS_PER_KEY: Final = 8  # Skipping this many rows takes less time than examining one key.
 STEP_PARTS_MAX: Final = 1024  # A search for lost objects ends its batch after this many parts.
 
 
@@ -48,8 +50,7 @@ def next_batch(view: CatalogView, task: BucketTask) -> tuple[list[Difference], b
         parts_max = STEP_PARTS_MAX if _checks_for_losses(view, task) else NUMBER_MAX
         return _changed_keys(view, task, since=task.number, until=task.task_id, parts_max=parts_max)
     if task.kind is TaskKind.FORK:
-        rows, cursor = _objects(view, task.bucket_id, task.number, task.cursor)
-        return [Difference(key, None, new) for key, new in rows if new is not None], cursor
+        return _forked_keys(view, task)
     staged, cursor = _objects(view, task.number, NUMBER_MAX, task.cursor)
     batch = [Difference(key, view.object(task.bucket_id, key), new) for key, new in staged]
     return [
@@ -57,6 +58,23 @@ def next_batch(view: CatalogView, task: BucketTask) -> tuple[list[Difference], b
         for difference in batch
         if difference.new or (difference.old and not difference.old.is_marker)
     ], cursor
+
+
+def _rows_max(view: CatalogView) -> int:
+    """Return how many rows one command examines, if it only skips most of them."""
+    return STEP_ROWS_MAX * (_SKIPS_PER_KEY if view.level() >= LEVEL_SAFE_DEFAULTS else 1)
+
+
+def _forked_keys(view: CatalogView, task: BucketTask) -> tuple[list[Difference], bytes]:
+    rows_max = _rows_max(view)
+    rows = view.objects_at(task.bucket_id, task.number, after=task.cursor.decode())
+    batch = []
+    for row_count, (key, record) in enumerate(rows, 1):
+        if record is not None:
+            batch.append(Difference(key, None, record))
+        if len(batch) == STEP_ROWS_MAX or row_count == rows_max:
+            return batch, key.encode()
+    return batch, b""
 
 
 def _objects(
@@ -71,19 +89,18 @@ def _changed_keys(
 ) -> tuple[list[Difference], bytes]:
     """Find the prefix's keys that changed between two numbers. ``new`` is the earlier record."""
     bucket_id = task.bucket_id
-    log = islice(spans_after(view, bucket_id, since, task.cursor), STEP_ROWS_MAX)
-    spans = list(takewhile(lambda row: row[1].until <= until, log))
+    rows_max = _rows_max(view)
+    keys = changed_keys(view.scan_rows, bucket_id, since, until, task.cursor)
     batch = []
     part_count = 0
-    for cursor, span in spans:
-        if span.since > since or not span.key.startswith(task.prefix):
-            continue
-        records = view.object(bucket_id, span.key), view.object_at(bucket_id, span.key, since)
-        batch.append(Difference(span.key, *records))
-        part_count += sum(lookup_cost(record) for record in records if record is not None)
-        if part_count >= parts_max:
+    for row_count, (cursor, key) in enumerate(keys, 1):
+        if key is not None and key.startswith(task.prefix):
+            records = view.object(bucket_id, key), view.object_at(bucket_id, key, since)
+            batch.append(Difference(key, *records))
+            part_count += sum(lookup_cost(record) for record in records if record is not None)
+        if len(batch) == STEP_ROWS_MAX or row_count == rows_max or part_count >= parts_max:
             return batch, cursor
-    return batch, spans[-1][0] if len(spans) == STEP_ROWS_MAX else b""
+    return batch, b""
 
 
 def _checks_for_losses(view: CatalogView, task: BucketTask) -> bool:

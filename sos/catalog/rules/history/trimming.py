@@ -12,13 +12,8 @@ from copy import replace
 from itertools import islice, takewhile
 
 from sos.base.errors import Corruption
-from sos.catalog.rules.history.reads import (
-    bucket_rows,
-    marks_from,
-    owning_bucket,
-    snapshots_of,
-    spans_after,
-)
+from sos.catalog.rules.history.log_blocks import BlockChanges, spans_after
+from sos.catalog.rules.history.reads import bucket_rows, marks_from, owning_bucket, snapshots_of
 from sos.catalog.rules.registry import rule_for
 from sos.catalog.rules.replicas.blob import References
 from sos.catalog.rules.trusted_time import age_start_ms
@@ -118,8 +113,9 @@ def _trim_range(
     """Delete the next batch of a queued range, except the before-images that are still needed."""
     # Stop at the start of the window. Later before-images are queued again when they leave it.
     end = queued.end if history.window is None else min(queued.end, history.window.floor)
-    spans = islice(spans_after(view, bucket_id, queued.start, queued.cursor), TRIM_ROWS_MAX)
-    batch = list(takewhile(lambda row: row[1].until <= end, spans))
+    spans = spans_after(view.scan_rows, bucket_id, queued.start, queued.cursor)
+    batch = list(takewhile(lambda row: row[1].until <= end, islice(spans, TRIM_ROWS_MAX)))
+    blocks = BlockChanges(view, bucket_id)
     references = References(view)
     writes: list[Write] = []
     image_count = history.image_count
@@ -133,6 +129,7 @@ def _trim_range(
         if record is None:
             raise Corruption(f"{describe(IMAGES.row_key(image))}: missing")
         writes.append(RemoveImage(bucket_id, span))
+        blocks.remove(span.until)
         image_count = image_count - 1
         retained_bytes = retained_bytes - record.size_bytes
         if record.manifest is None:
@@ -143,7 +140,7 @@ def _trim_range(
     is_finished = len(batch) < TRIM_ROWS_MAX
     writes.append(DeleteRow(TRIM_RANGES, key) if is_finished else PutRow(TRIM_RANGES, key, queued))
     history = history._replace(image_count=image_count, retained_bytes=retained_bytes)
-    return history, [*references.writes(), *writes]
+    return history, [*references.writes(), *writes, *blocks.writes()]
 
 
 def _is_in_snapshot(view: CatalogView, bucket_id: int, span: ImageSpan) -> bool:

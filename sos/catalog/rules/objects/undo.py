@@ -41,7 +41,7 @@ def find_earlier(
 ) -> EarlierState | Rejection:
     """Return the state to which ``undo`` returns its key, or why the change cannot be undone."""
     current = view.object(bucket.bucket_id, undo.key)
-    image_number = view.newest_image(bucket.bucket_id, undo.key)
+    image_number = view.key_history(bucket.bucket_id, undo.key).newest
     last_change = _change_of(max(image_number, 0 if current is None else current.number))
     if last_change > undo.change:
         return Rejection.KEY_CHANGED_SINCE

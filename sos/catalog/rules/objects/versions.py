@@ -386,7 +386,7 @@ class BucketChange:
             *self.references.writes(),
             *self._rows,
             *(() if self._events is None else self._events.writes),
-            *(() if self._images is None else self._images.writes),
+            *(() if self._images is None else self._images.writes(self._seen)),
             recounted(
                 self._bucket,
                 self._objects,

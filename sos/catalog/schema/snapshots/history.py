@@ -63,6 +63,29 @@ class ImageSpan(NamedTuple):
     until: int
 
 
+class KeyHistory(NamedTuple):
+    """The numbers of a key's before-images. Both are 0 for a key that has none."""
+
+    newest: int = 0  # ``ImageSpan.until`` of the newest.
+    # The key has no version in any kept state before this number. It is 0 if the key's first
+    # before-image is a version, or was written below ``LEVEL_SAFE_DEFAULTS``.
+    created: int = 0
+
+
+class LogBlock(Struct, frozen=True, kw_only=True):
+    """Summarizes the rows of ``history_log`` from the number ``start`` through ``end``.
+
+    The *block's keys* are those whose ``KeyHistory.created`` is in that range.
+    """
+
+    start: int
+    end: int
+    row_count: int  # The rows that are not trimmed yet.
+    oldest: int  # The least ``ImageSpan.since``, apart from the creations of the block's keys.
+    existing: int  # How many of the block's keys have an object now.
+    last_deletion: int = 0  # The number at which one of the block's keys last lost its object.
+
+
 class TimeMark(Struct, frozen=True):
     """At the start of the second ``time_s``, the bucket was in the state at ``number``."""
 

@@ -13,7 +13,9 @@ from sos.catalog.schema.snapshots.history import (
     BucketSnapshot,
     HistoryOwner,
     ImageSpan,
+    KeyHistory,
     LastTags,
+    LogBlock,
     TimeMark,
     TrimRange,
 )
@@ -63,6 +65,16 @@ IMAGE_LOG: Final[Table[ImageId, ImageSpan]] = declare_table(
     tag=220,
     key=lambda image: packed(image[0], image[2]) + image[1],
 )
+# The key is the bucket id and ``start``.
+LOG_BLOCKS: Final[Table[tuple[int, int], LogBlock]] = declare_table(
+    0xA9,
+    "history_blocks",
+    LogBlock,
+    lives.HISTORY,
+    secret=None,
+    tag=227,
+    key=lambda key: packed(*key),
+)
 # The key is a before-image and its ETag. The rows of one object are adjacent, oldest first.
 LAST_TAGS: Final[Table[tuple[ImageId, str], LastTags]] = declare_table(
     0xAF,
@@ -73,20 +85,19 @@ LAST_TAGS: Final[Table[tuple[ImageId, str], LastTags]] = declare_table(
     tag=250,
     key=lambda key: _last_tags_key(*key),
 )
-# The keys that have before-images. A row holds ``ImageSpan.until`` of the newest.
+# The keys that have before-images. A row holds a ``KeyHistory``.
 IMAGE_KEYS: Final = keys.Tree(
     keys.table_prefix(0xA2, "history_keys", lives.HISTORY, secret=None),
     keys.table_prefix(0xA3, "history_keys_deep", lives.HISTORY, secret=None),
 )
 
 
-def encode_newest_image(until: int) -> bytes:
-    return pack((221, 1, until))
+def encode_key_history(history: KeyHistory) -> bytes:
+    return pack((221, 2, *history) if history.created else (221, 1, history.newest))
 
 
-def decode_newest_image(row_key: bytes, value: bytes) -> int:
-    until: int = records.unseal_fields(row_key, value, 221, 1)[2]
-    return until
+def decode_key_history(row_key: bytes, value: bytes) -> KeyHistory:
+    return KeyHistory(*records.unseal_fields(row_key, value, 221, 1, 2)[2:])
 
 
 # Each snapshot is stored under its alias, and under its bucket id, number and name.

@@ -19,7 +19,7 @@ from sos.catalog.schema.records import (
 from sos.catalog.schema.results import KeyPage, ListedObject
 from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS
 from sos.catalog.store.environment import Transaction
-from sos.catalog.store.reading.past_rows import merge_past
+from sos.catalog.store.reading.past_rows import differing_rows, merge_past
 from sos.catalog.store.reading.seek import rows_of
 
 SLICE_SKIPS: Final = 500  # A scan pauses after this many absent keys, which take about 1 ms.
@@ -48,13 +48,24 @@ def rows_under(
 
 
 def visible_rows(
-    transaction: Transaction, bucket_id: int, prefix: bytes, target: bytes, switch: Switch | None
+    transaction: Transaction,
+    bucket_id: int,
+    prefix: bytes,
+    target: bytes,
+    switch: Switch | None,
+    *,
+    objects_only: bool = False,
 ) -> Iterator[tuple[bytes, bytes, bytes]]:
-    """Like ``rows_under``, but show the past where ``switch`` says so (see ``merge_past``)."""
+    """Like ``rows_under``, but show the past where ``switch`` says so (see ``merge_past``).
+
+    With ``objects_only``, a key without a version may be omitted, or shown as a delete marker.
+    """
     live = rows_under(transaction, bucket_id, prefix, target)
     if switch is None:
         return live
     changed = rows_under(transaction, bucket_id, prefix, target, IMAGE_KEYS)
+    if objects_only:
+        changed = differing_rows(transaction, bucket_id, switch.number, prefix, changed)
     return merge_past(transaction.cursor(), bucket_id, switch, live, changed)
 
 
@@ -137,7 +148,7 @@ def scan_keys(
     left = limit
     skipped = 0
     while target is not None:
-        rows = visible_rows(transaction, bucket_id, start, target, switch)
+        rows = visible_rows(transaction, bucket_id, start, target, switch, objects_only=True)
         target = None
         for row in rows:
             if row[2].startswith(POSSIBLE_MARKER_STARTS, CHECKSUM_BYTES) and is_marker_row(row[2]):

@@ -48,7 +48,7 @@ def list_past(
         rows = rows_under(view.transaction, bucket.bucket_id, start, target, tables.IMAGE_KEYS)
         if (row := next(rows, None)) is None or (scope == "key" and row[0] != start):
             break
-        newest = tables.decode_newest_image(*row[1:])
+        newest = tables.decode_key_history(*row[1:]).newest
         key = row[0].decode()
         target = row[0] + b"\0"
         if key == cursor[1]:

@@ -5,7 +5,7 @@ from functools import partial
 from itertools import islice
 
 from sos.base.errors import Corruption
-from sos.base.features import LEVEL_BASE, LEVEL_QUOTAS
+from sos.base.features import LEVEL_BASE, LEVEL_QUOTAS, LEVEL_SAFE_DEFAULTS
 from sos.base.limits import PARTS_MAX
 from sos.base.packing import PackingError
 from sos.catalog.schema import keys, records, upload_records
@@ -41,7 +41,8 @@ from sos.catalog.schema.records import unseal
 from sos.catalog.schema.replicas.holder_sets import HOLDER_INDEX, HolderIndexState
 from sos.catalog.schema.results import BucketUsage, MemberList, MemberReplicas, SavedResult
 from sos.catalog.schema.snapshots.bucket_tasks import HIDDEN_PREFIX
-from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS, decode_newest_image
+from sos.catalog.schema.snapshots.history import KeyHistory
+from sos.catalog.schema.snapshots.history_tables import IMAGE_KEYS, decode_key_history
 from sos.catalog.schema.tables import (
     ACCOUNTS,
     BACKUPS,
@@ -165,7 +166,10 @@ class RowReader:
         return None if record is None or record.is_marker else record
 
     def _version_at(self, bucket_id: int, key: str, number: int) -> ObjectRecord | None:
-        if self.newest_image(bucket_id, key) <= number:
+        history = self.key_history(bucket_id, key)
+        if number < history.created:
+            return None
+        if history.newest <= number:
             return self.object(bucket_id, key)
         row = image_row(self.transaction.cursor(), bucket_id, key.encode(), number)
         record = records.decode_object(*row)
@@ -177,10 +181,18 @@ class RowReader:
     ) -> Iterator[tuple[str, ObjectRecord | None]]:
         """Yield keys in order, each with its ``object_at``.
 
-        Absent keys are yielded too, so that a caller can bound its work.
+        Absent keys are yielded too, so that a caller can bound its work. They end the steps of a
+        fork, so below ``LEVEL_SAFE_DEFAULTS`` none is skipped.
         """
         start = max(prefix.encode(), after.encode() + b"\0")
-        rows = visible_rows(self.transaction, bucket_id, prefix.encode(), start, Switch("", number))
+        rows = visible_rows(
+            self.transaction,
+            bucket_id,
+            prefix.encode(),
+            start,
+            Switch("", number),
+            objects_only=self.level() >= LEVEL_SAFE_DEFAULTS,
+        )
         for key, row_key, value in rows:
             if records.is_marker_row(value):
                 unseal(row_key, value)
@@ -189,10 +201,10 @@ class RowReader:
                 record = records.decode_object(row_key, value)
             yield key.decode(), record
 
-    def newest_image(self, bucket_id: int, key: str) -> int:
-        """Return the number of the last change of ``key`` that has a before-image, or 0."""
+    def key_history(self, bucket_id: int, key: str) -> KeyHistory:
+        """Return the numbers of the before-images of ``key``."""
         row_key = keys.tree_key(IMAGE_KEYS, bucket_id, key.encode())
-        return self.read_row(row_key, decode_newest_image) or 0
+        return self.read_row(row_key, decode_key_history) or KeyHistory()
 
     def setting(self, bucket_id: int, setting: BucketSetting) -> bytes | None:
         """Return a configuration document of a bucket."""

@@ -3,13 +3,14 @@
 from sos.catalog.rules.history.last_tags import place_for_tags
 from sos.catalog.rules.view import AddImage, RemoveImage
 from sos.catalog.schema.keys import PIECE, tree_key
+from sos.catalog.schema.snapshots.history import KeyHistory
 from sos.catalog.schema.snapshots.history_tables import (
     IMAGE_KEYS,
     IMAGE_LOG,
     IMAGES,
     LAST_TAGS,
     ImageId,
-    encode_newest_image,
+    encode_key_history,
     image_id,
     key_digest,
     packed,
@@ -35,7 +36,8 @@ class HistoryWriter:
         rows.add(IMAGES.row_key(image), IMAGES.encode(write.record))
         rows.add(IMAGE_LOG.row_key(image), IMAGE_LOG.encode(span))
         store = rows.replace if span.since else rows.add
-        store(tree_key(IMAGE_KEYS, write.bucket_id, key), encode_newest_image(span.until))
+        history = KeyHistory(span.until, write.created)
+        store(tree_key(IMAGE_KEYS, write.bucket_id, key), encode_key_history(history))
         if not span.since and len(key) > PIECE:
             rows.count_pointers(write.bucket_id, key, 1, IMAGE_KEYS)
 
@@ -66,7 +68,8 @@ class HistoryWriter:
             self._move_tags_to_older_image(image)
         rows.take(IMAGES.row_key(image))
         rows.take(IMAGE_LOG.row_key(image))
-        if rows.newest_image(bucket_id, span.key) != span.until:
+        history = rows.key_history(bucket_id, span.key)
+        if history.newest != span.until:
             return
         row_key = tree_key(IMAGE_KEYS, bucket_id, key)
         older = rows.row_before(IMAGES.prefix + packed(bucket_id) + digest, IMAGES.row_key(image))
@@ -76,4 +79,5 @@ class HistoryWriter:
             while leftover := rows.first_key(tags_prefix):
                 rows.take(leftover)
         else:
-            rows.replace(row_key, encode_newest_image(image_id(older[0])[2]))
+            newest = image_id(older[0])[2]
+            rows.replace(row_key, encode_key_history(history._replace(newest=newest)))

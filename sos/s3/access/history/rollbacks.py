@@ -21,9 +21,11 @@ from msgspec import Struct
 from sos.base.errors import NotAllowed
 from sos.base.names.kms_key import KmsKey
 from sos.base.timing.clock import Clock
-from sos.catalog.rules.history.reads import Difference, find_snapshot, spans_after
+from sos.catalog.rules.history.log_blocks import changed_keys
+from sos.catalog.rules.history.reads import Difference, find_snapshot
 from sos.catalog.rules.history.task_protection import needs_write, restored_lock
 from sos.catalog.rules.history.tasks import planned_rollback
+from sos.catalog.schema.fields import NUMBER_MAX
 from sos.catalog.schema.model import AccessKeyId, BucketRecord, ObjectLock, ObjectRecord
 from sos.catalog.schema.snapshots.bucket_tasks import BucketTask
 from sos.catalog.store.reading.views import View
@@ -145,9 +147,11 @@ class RollbackAuthorizer:
             self._check_key(view, rights, task, bucket, again.pop())
             if slicer.is_due:
                 return False
-        for cursor, span in spans_after(view, bucket.bucket_id, task.number, self._search.cursor):
-            if span.since <= task.number and span.key.startswith(self._operation.prefix):
-                self._check_key(view, rights, task, bucket, span.key)
+        after = self._search.cursor
+        keys = changed_keys(view.scan_rows, bucket.bucket_id, task.number, NUMBER_MAX, after)
+        for cursor, key in keys:
+            if key is not None and key.startswith(self._operation.prefix):
+                self._check_key(view, rights, task, bucket, key)
             self._search.cursor = cursor
             if slicer.is_due:
                 return False
