@@ -115,7 +115,7 @@ class Applier:
 
     @property
     def _is_transaction_open(self) -> bool:
-        return self._held_index > self._engine.applied_index()
+        return self._held_index > self._engine.applied_index
 
     def tick(self) -> bool:
         """Apply a bounded number of entries, answer their proposers, and commit if that is due.
@@ -126,7 +126,7 @@ class Applier:
         engine = self._engine
         self._lacked_space = False
         self._runner.poll()
-        has_work = engine.commit_index() > engine.applied_index()
+        has_work = engine.commit_index > engine.applied_index
         # The end of a space check requests a tick, which must not check again at once.
         if has_work and not self._runner.is_busy and not self._lacked_space:
             self._began_s = self._clock.monotonic()
@@ -135,10 +135,10 @@ class Applier:
             self._prefetch_appended()
         is_urgent = self._is_notice_urgent
         self._is_notice_urgent = False
-        return is_urgent and engine.is_leader()
+        return is_urgent and engine.is_leader
 
     def _prefetch_appended(self) -> None:
-        first = max(self._prefetched_index, self._engine.commit_index()) + 1
+        first = max(self._prefetched_index, self._engine.commit_index) + 1
         self._prefetched_index = self._log.last_index
         if (count := self._prefetched_index - first + 1) > 0:
             entries = self._log.entries_at_hand(first, count, self._settings.apply_bytes_max)
@@ -147,10 +147,10 @@ class Applier:
 
     def _batch(self) -> Steps[None]:
         engine = self._engine
-        commit_index = engine.commit_index()
-        applied = engine.applied_index()
+        commit_index = engine.commit_index
+        applied = engine.applied_index
         held = max(self._held_index, applied)
-        is_leader = engine.is_leader()
+        is_leader = engine.is_leader
         is_due = self._is_due(commit_index - applied) or self._has_slow_entry(held, commit_index)
         # No proposer waits for a follower's results, so a follower applies only when a commit is
         # due.
@@ -194,7 +194,7 @@ class Applier:
 
     def _work_s(self) -> float:
         """How long the entries of a backlog may share one transaction."""
-        if self._engine.is_leader() or not self._membership.is_joining:
+        if self._engine.is_leader or not self._membership.is_joining:
             return inf
         return max(_LEARNER_WORK_S, _LEARNER_WORK_FACTOR * self._commit_s)
 
@@ -245,7 +245,7 @@ class Applier:
 
     def _leave_loop(self, held: int) -> Steps[None]:
         """Continue in the thread. A transaction that the loop began must end on the loop."""
-        if held > self._engine.applied_index():
+        if held > self._engine.applied_index:
             self._on_applied(held)
             yield from self._commit(held)
         self._runner.move_to_thread()

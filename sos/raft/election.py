@@ -130,7 +130,7 @@ class Election:
         if not self._may_elect(log_index, log_term):
             return False
         now = self._clock.monotonic()
-        term = self._engine.term() + 1
+        term = self._engine.term + 1
         if self._round.due(
             now_s=now,
             term=term,
@@ -150,7 +150,7 @@ class Election:
         """Expire the election timeout if the leader has requested a transfer to this node."""
         if self._transfer_term is None:
             return
-        if self._engine.is_leader() or self._engine.term() != self._transfer_term:
+        if self._engine.is_leader or self._engine.term != self._transfer_term:
             # The request is from an earlier term, and other nodes may have led since.
             self._transfer_term = None
         else:
@@ -184,15 +184,15 @@ class Election:
         engine = self._engine
         if engine.is_candidate() and peer in self._membership.voters:
             log_term, log_index = self.log_end()
-            self._send(peer, m.RequestVote(engine.term(), log_index, log_term))
+            self._send(peer, m.RequestVote(engine.term, log_index, log_term))
         elif engine.leader() is None and engine.has_voted_for(peer):
-            self._send(peer, m.Vote(engine.term()))
+            self._send(peer, m.Vote(engine.term))
 
     def on_pre_vote(self, peer: NodeId, message: m.PreVote) -> None:
         engine = self._engine
         settings = self._settings
-        if message.term < engine.term():
-            self._send(peer, m.NewerTerm(engine.term()))
+        if message.term < engine.term:
+            self._send(peer, m.NewerTerm(engine.term))
             return
         granted = grants_pre_vote(
             candidate_log=(message.last_term, message.last_index),
@@ -216,7 +216,7 @@ class Election:
 
     def on_vote(self, peer: NodeId, message: m.Vote) -> None:
         """Count each voter once per term. PySyncObj would count every vote message."""
-        if message.term != self._engine.term() or peer not in self._membership.voters:
+        if message.term != self._engine.term or peer not in self._membership.voters:
             return
         if self._votes_term != message.term:
             self._votes_term = message.term
@@ -228,5 +228,5 @@ class Election:
 
     def on_transfer(self, peer: NodeId, message: m.Transfer) -> None:
         """Campaign at the leader's request, without a pre-vote."""
-        if message.term == self._engine.term() and peer == self._engine.leader():
+        if message.term == self._engine.term and peer == self._engine.leader():
             self._transfer_term = message.term

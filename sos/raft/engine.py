@@ -67,6 +67,7 @@ LIBRARY_SHA256: Final = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7
 # syncobj._COMMAND_TYPE.REGULAR, the first byte of an entry that carries a payload.
 COMMAND: Final = b"\x00"
 NO_OP: Final = b"\x01"  # syncobj._COMMAND_TYPE.NO_OP, which is the whole entry.
+_STATES: Final = syncobj._RAFT_STATE  # noqa: SLF001
 # After voting, a node waits a random multiple of its vote's write time before it campaigns. The
 # range is wide so that the next election likely has a single candidate.
 _ELECTION_VOTES: Final = (2.0, 8.0)
@@ -111,6 +112,12 @@ LIBRARY_FIELDS: Final = [
     "otherNodes",
     "readonlyNodes",
 ]
+# The library's fields that every tick reads many times. Each shares its slot with a public name.
+_PUBLIC_FIELDS: Final = {
+    "term": "raftCurrentTerm",
+    "commit_index": "raftCommitIndex",
+    "applied_index": "raftLastApplied",
+}
 
 
 class EngineHooks(Protocol):
@@ -233,6 +240,11 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     It has no properties, because the library calls ``getattr`` on every name in ``dir(self)``.
     """
 
+    __slots__ = tuple(_PUBLIC_FIELDS)
+
+    term: int
+    commit_index: int
+    applied_index: int
     _SyncObj__raftLeader: PeerNode | None
     _SyncObj__raftNextIndex: dict[PeerNode, int]
     _SyncObj__raftMatchIndex: dict[PeerNode, int]
@@ -250,6 +262,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         random: Random,
         settings: RaftSettings,
     ) -> None:
+        self.is_leader = False
         self._hooks = hooks
         self._clock = clock
         self._slowdown = slowdown
@@ -279,11 +292,8 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         syncobj.monotonicTime = self._clock.monotonic
 
     # --- state ------------------------------------------------------------------------------------
-    def is_leader(self) -> bool:
-        return bool(self._SyncObj__raftState == syncobj._RAFT_STATE.LEADER)  # noqa: SLF001
-
     def is_candidate(self) -> bool:
-        return bool(self._SyncObj__raftState == syncobj._RAFT_STATE.CANDIDATE)  # noqa: SLF001
+        return bool(self._SyncObj__raftState == _STATES.CANDIDATE)
 
     def has_voted_for(self, node: NodeId) -> bool:
         """Whether ``node`` has this node's durable vote in the current term."""
@@ -294,37 +304,28 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         leader = self._SyncObj__raftLeader
         return None if leader is None else leader.id
 
-    def term(self) -> int:
-        return int(self._SyncObj__raftCurrentTerm)
-
-    def commit_index(self) -> int:
-        return int(self._SyncObj__raftCommitIndex)
-
-    def applied_index(self) -> int:
-        return int(self._SyncObj__raftLastApplied)
-
     def own_term_committed(self) -> bool:
         """Whether this leader has committed an entry of its term.
 
         Only then is its commit index known to be current.
         """
         noop = self._SyncObj__noopIDx
-        return self.is_leader() and noop is not None and noop <= self._SyncObj__raftCommitIndex
+        return self.is_leader and noop is not None and noop <= self.commit_index
 
     def start_at(self, applied_index: int, commit_index: int) -> None:
         """Set the applied and commit indexes at start-up or after a snapshot install."""
-        self._SyncObj__raftLastApplied = applied_index
-        self._SyncObj__raftCommitIndex = commit_index
+        self.applied_index = applied_index
+        self.commit_index = commit_index
 
     def set_applied(self, index: int) -> None:
-        assert self._SyncObj__raftLastApplied < index <= self._SyncObj__raftCommitIndex
-        self._SyncObj__raftLastApplied = index
+        assert self.applied_index < index <= self.commit_index
+        self.applied_index = index
 
     def advance_commit(self, index: int) -> None:
         """Raise a follower's commit index. The local log must hold ``index`` durably."""
         assert index <= self._log.synced_index
-        if index > self._SyncObj__raftCommitIndex:
-            self._SyncObj__raftCommitIndex = index
+        if index > self.commit_index:
+            self.commit_index = index
             self._SyncObj__raftLog.setRaftCommitIndex(index)
 
     # --- peers ------------------------------------------------------------------------------------
@@ -380,12 +381,12 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
     def library_tick(self) -> None:
         """Run the library's tick: elections, commit rule, apply, heartbeats and stepping down."""
         self.conf.leaderFallbackTimeout = self._slowdown.stretched(self._settings.leader_fallback_s)
-        self._commit_before_tick = self.commit_index()
+        self._commit_before_tick = self.commit_index
         self._onTick(0.0)
 
     def step_down(self) -> None:
         """Become a follower in the same term, which needs no write."""
-        self._SyncObj__setState(syncobj._RAFT_STATE.FOLLOWER)  # noqa: SLF001
+        self._SyncObj__setState(_STATES.FOLLOWER)
         self._SyncObj__raftLeader = None
 
     def receive(self, node: NodeId, message: dict[str, object]) -> None:
@@ -412,7 +413,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         finally:
             self._may_vote_next = False
         # If no vote was granted, the new term is still unsaved, and nothing has been sent.
-        self._log.setCurrentTerm(self.term(), self._SyncObj__votedForNodeId)
+        self._log.setCurrentTerm(self.term, self._SyncObj__votedForNodeId)
 
     def adopt_term(self, node: NodeId, term: int) -> None:
         """Step down into a higher term.
@@ -420,7 +421,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         The library has no call for that, so this passes it a vote request whose last log term is
         -1. The library adopts the term, and never grants such a request.
         """
-        assert term > self.term()
+        assert term > self.term
         self.take_vote_request(node, term, (-1, 0))
 
     def heartbeat_from(self, node: NodeId, term: int) -> None:
@@ -473,10 +474,10 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         the commit rule, the commit must end in an entry of the leader's term.
         """
         synced = self._log.synced_index
-        if self.commit_index() > synced:
-            is_own = self._log.term_at(synced) == self.term()
-            self._SyncObj__raftCommitIndex = synced if is_own else self._commit_before_tick
-            self._SyncObj__raftLog.setRaftCommitIndex(self._SyncObj__raftCommitIndex)
+        if self.commit_index > synced:
+            is_own = self._log.term_at(synced) == self.term
+            self.commit_index = synced if is_own else self._commit_before_tick
+            self._SyncObj__raftLog.setRaftCommitIndex(self.commit_index)
 
     def _SyncObj__sendAppendEntries(self) -> None:
         self._hooks.send_appends()
@@ -485,8 +486,12 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         self._hooks.before_leading()
         super()._SyncObj__onBecomeLeader()
 
+    def _SyncObj__setState(self, newState: int) -> None:
+        self._SyncObj__raftState = newState
+        self.is_leader = newState == _STATES.LEADER
+
     def _SyncObj__setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        self._SyncObj__raftCurrentTerm = term
+        self.term = term
         self._SyncObj__votedForNodeId = votedForNodeId
         if votedForNodeId is not None:
             self._write_vote(term, votedForNodeId)
@@ -554,3 +559,7 @@ class RaftEngine(SyncObj):  # type: ignore[misc]
         commandType: int | None = None,
     ) -> None:
         raise AssertionError("proposals have their own queue")
+
+
+for _name, _field in _PUBLIC_FIELDS.items():
+    setattr(RaftEngine, f"_SyncObj__{_field}", vars(RaftEngine)[_name])

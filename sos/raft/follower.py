@@ -117,14 +117,14 @@ class Follower:
 
     def _check(self, message: m.Append) -> Verdict:
         # The commit index waits for the disk, but a snapshot can show a later entry as committed.
-        committed = max(self._engine.commit_index(), self._leader_commit)
+        committed = max(self._engine.commit_index, self._leader_commit)
         return check_append(self._log, committed, message)
 
     def _is_outdated(self, peer: NodeId, term: int) -> bool:
         """Whether ``term`` is stale. If it is, ``peer`` is sent the current term."""
-        if term >= self._engine.term():
+        if term >= self._engine.term:
             return False
-        self._send(peer, m.NewerTerm(self._engine.term()))
+        self._send(peer, m.NewerTerm(self._engine.term))
         return True
 
     def _follow(self, peer: NodeId, message: m.Append, verdict: Verdict) -> None:
@@ -214,7 +214,7 @@ class Follower:
         self._engine.heartbeat_from(peer, term)
         self._election.heard_leader()
         self._send(
-            peer, m.AppendReply(term, self._engine.commit_index() + 1, reset=False, success=False)
+            peer, m.AppendReply(term, self._engine.commit_index + 1, reset=False, success=False)
         )
 
     def _take(self, peer: NodeId, message: m.Append, fresh: Fresh) -> None:
@@ -243,7 +243,7 @@ class Follower:
             return False
         engine.heartbeat_from(peer, message.term)
         self._election.heard_leader()
-        next_index = max(2, engine.commit_index() + 1)
+        next_index = max(2, engine.commit_index + 1)
         self.reply(peer, next_index, reset=True, success=False)
         return next_index <= message.first_index
 
@@ -253,7 +253,7 @@ class Follower:
         Returns the index up to which the next tick can commit.
         """
         verified_term, verified = self._verified
-        if verified_term == term == self._engine.term():
+        if verified_term == term == self._engine.term:
             self.note_leader_commit(min(index, verified))
         return self._leader_commit
 
@@ -283,19 +283,19 @@ class Follower:
     ) -> None:
         """Queue the engine's reply to an append. A rejection goes back to the commit index."""
         if not success:
-            next_index = max(2, min(next_index, self._engine.commit_index() + 1))
+            next_index = max(2, min(next_index, self._engine.commit_index + 1))
         self.reply(node, next_index, reset=reset, success=success)
 
     def reply(self, peer: NodeId, next_index: int, *, reset: bool, success: bool) -> None:
         """Queue a reply, which the next tick sends."""
-        self._replies.append((peer, m.AppendReply(self._engine.term(), next_index, reset, success)))
+        self._replies.append((peer, m.AppendReply(self._engine.term, next_index, reset, success)))
 
     def flush_replies(self) -> bool:
         """Send the queued replies, and acknowledge what a sync has added. Return False if idle.
 
         Of consecutive successes to the same leader, only the last is sent.
         """
-        if self._held is not None and self._held[1].term != self._engine.term():
+        if self._held is not None and self._held[1].term != self._engine.term:
             self._held = None  # Another leader may replace those entries.
         if self._held is not None and self._log.synced_index > self._acknowledged_index:
             self._replies.insert(0, self._held)
@@ -304,7 +304,7 @@ class Follower:
             return False
         replies = self._replies
         self._replies = []
-        term = self._engine.term()
+        term = self._engine.term
         count = len(replies)
         for at, (peer, reply) in enumerate(replies):
             if reply.term != term:

@@ -109,7 +109,7 @@ class Membership:
             proposed,
             leader=self.self_id,
             own_term_committed=self._engine.own_term_committed(),
-            last_list_committed=lists.effective_index <= self._engine.commit_index(),
+            last_list_committed=lists.effective_index <= self._engine.commit_index,
             must_record=lists.unrecorded is not None,
         )
         if refusal is not None:
@@ -139,7 +139,7 @@ class Membership:
 
         Returns whether there is something to send.
         """
-        commit_index = self._engine.commit_index()
+        commit_index = self._engine.commit_index
         is_due = False
         for node, index in list(self._departing.items()):
             if index > commit_index:
@@ -154,7 +154,7 @@ class Membership:
 
     def leads_with_quorum(self, silent_s: float) -> bool:
         """Whether this leader heard from a majority within ``silent_s``."""
-        if not self._engine.is_leader():
+        if not self._engine.is_leader:
             return False
         others = self._other_voters
         heard_count = sum(1 for node in others if self._engine.heard_s_ago(node) < silent_s)

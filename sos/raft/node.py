@@ -180,7 +180,7 @@ class RaftNode:
             self_id=self.self_id,
             engine=engine,
             replicator=self._replicator,
-            applied_index=engine.applied_index(),
+            applied_index=engine.applied_index,
             members=members,
             recovered=recovered,
         )
@@ -245,7 +245,7 @@ class RaftNode:
 
         A partitioned leader reports True for a while, so reads must use ``barrier``.
         """
-        return self._engine.is_leader()
+        return self._engine.is_leader
 
     @property
     def leader(self) -> NodeId | None:
@@ -255,15 +255,15 @@ class RaftNode:
     @property
     def leader_silent_s(self) -> float:
         """Seconds since this node last heard from a leader, or 0 on the leader."""
-        return 0.0 if self._engine.is_leader() else self._election.leader_silent_s
+        return 0.0 if self._engine.is_leader else self._election.leader_silent_s
 
     @property
     def term(self) -> int:
-        return self._engine.term()
+        return self._engine.term
 
     @property
     def commit_index(self) -> int:
-        return self._engine.commit_index()
+        return self._engine.commit_index
 
     @property
     def acknowledged_index(self) -> int | None:
@@ -271,11 +271,11 @@ class RaftNode:
 
         It is None unless this node is the leader and has committed an entry of its term.
         """
-        return self._engine.commit_index() if self._engine.own_term_committed() else None
+        return self._engine.commit_index if self._engine.own_term_committed() else None
 
     @property
     def applied_index(self) -> int:
-        return self._engine.applied_index()
+        return self._engine.applied_index
 
     @property
     def last_index(self) -> int:
@@ -285,7 +285,7 @@ class RaftNode:
     @property
     def logged_commit_index(self) -> int:
         """The last committed entry of the log. Unlike ``commit_index``, it may be unsynced."""
-        return max(self._engine.commit_index(), self._follower.leader_commit)
+        return max(self._engine.commit_index, self._follower.leader_commit)
 
     def holds(self, index: int, term: int) -> bool:
         """Whether the log holds the entry of ``term`` at the unapplied ``index``."""
@@ -321,7 +321,7 @@ class RaftNode:
         engine = self._engine
         membership = self._membership
         last_index = self._log.last_index
-        term = engine.term()
+        term = engine.term
         is_settled = (
             self._log.term_at(last_index) == term
             and membership.is_applied
@@ -329,14 +329,14 @@ class RaftNode:
         )
         if not is_settled:
             return None
-        is_leader = engine.is_leader()
+        is_leader = engine.is_leader
         return SettledState(
             members=membership.effective,
             term=term,
             is_leader=is_leader,
             last_index=last_index,
             acknowledged_index=self.acknowledged_index if is_leader else None,
-            applied_index=engine.applied_index(),
+            applied_index=engine.applied_index,
         )
 
     @property
@@ -359,8 +359,8 @@ class RaftNode:
         A follower knows this only of its leader, which announces a commit only after its own log is
         durable.
         """
-        commit_index = self._engine.commit_index()
-        if self._engine.is_leader():
+        commit_index = self._engine.commit_index
+        if self._engine.is_leader:
             return min(self._engine.match_index(peer), commit_index)
         return commit_index if peer == self._engine.leader() else 0
 
@@ -369,7 +369,7 @@ class RaftNode:
 
         If this node is the leader, it sends the missing entries again.
         """
-        if self._engine.is_leader() and self._engine.match_index(peer) > index:
+        if self._engine.is_leader and self._engine.match_index(peer) > index:
             self._engine.forget_match(peer, index)
             self._replicator.connected(peer)
             self._replication_due = True
@@ -378,7 +378,7 @@ class RaftNode:
     @property
     def has_committed_own_term(self) -> bool:
         """Whether this node is the leader and has committed an entry of its term."""
-        return self._engine.is_leader() and self._engine.own_term_committed()
+        return self._engine.is_leader and self._engine.own_term_committed()
 
     @property
     def may_change_members(self) -> bool:
@@ -437,13 +437,13 @@ class RaftNode:
         if (
             now < self._idle_from_s
             or engine.leader() is None
-            or engine.applied_index() < last_index
+            or engine.applied_index < last_index
             or self._proposals.are_pending
             or self._proposals.are_held
             or self._read_index.are_waiting
         ):
             return 0.0
-        if not engine.is_leader():
+        if not engine.is_leader:
             return max(engine.campaign_at_s() - now, 0.0) if membership.is_voter else inf
         peers = membership.replication_targets() + membership.connected_storage_nodes()
         if any(engine.match_index(peer) < last_index for peer in peers):
@@ -454,7 +454,7 @@ class RaftNode:
 
     def begin(self) -> None:
         """Start taking part in elections. In term 0 no leader exists, so the first one is early."""
-        if self._engine.term() == 0:
+        if self._engine.term == 0:
             self._election.begin_first()
 
     def propose(self, payload: bytes, done: ProposeDone) -> None:
@@ -463,7 +463,7 @@ class RaftNode:
         ``done`` is called exactly once, possibly before this method returns. Raises: FatalStop.
         """
         try:
-            is_full = self._engine.is_leader() and not self._has_entry_space()
+            is_full = self._engine.is_leader and not self._has_entry_space()
         # Stop the process as a tick would. Otherwise the caller would wait for ``done`` forever.
         except OSError as error:
             raise FatalStop(f"raft: {error}", exit_code=EXIT_DISK) from error
@@ -497,17 +497,17 @@ class RaftNode:
 
         Returns False if the local log is not known to hold the committed entries.
         """
-        return index <= max(self._follower.on_read_index(term, index), self._engine.commit_index())
+        return index <= max(self._follower.on_read_index(term, index), self._engine.commit_index)
 
     def apply_promptly(self, index: int) -> None:
         """Make the committed entries up to ``index`` visible without waiting for a batch."""
-        if index > self._engine.applied_index():
+        if index > self._engine.applied_index:
             self._applier.want(index)
             self._wake()
 
     def send_commit_index(self, peer: NodeId) -> None:
         """Send ``peer`` a heartbeat now, if this node leads. Call this only during a tick."""
-        if self._engine.is_leader() and self._membership.is_replication_target(peer):
+        if self._engine.is_leader and self._membership.is_replication_target(peer):
             self._schedule_replication(self._replicator.send_to(peer))
 
     def send_app(self, peer: NodeId, payload: bytes) -> bool:
@@ -527,7 +527,7 @@ class RaftNode:
         connected. The transfer has succeeded when ``is_leader`` becomes False.
         """
         targets = self._membership.connected_voters()
-        if not self._engine.is_leader() or not targets or (to is not None and to not in targets):
+        if not self._engine.is_leader or not targets or (to is not None and to not in targets):
             return False
         self._transfer_target = to
         self._proposals.held_until_s = self._clock.monotonic() + self._settings.election_s_max
@@ -540,7 +540,7 @@ class RaftNode:
         The state machine must hold ``durable_index`` durably. Raises: FatalStop.
         """
         log = self._log
-        keep_from = min(durable_index, self._engine.applied_index()) - 1
+        keep_from = min(durable_index, self._engine.applied_index) - 1
         if keep_from > log.first_index:
             self._guarded(lambda: log.deleteEntriesTo(keep_from - log.first_index))
 
@@ -560,8 +560,8 @@ class RaftNode:
 
         Returns None if that index is not applied or the log no longer has its boundary entries.
         """
-        at = self._engine.applied_index() if index is None else index
-        if at > self._engine.applied_index() or at - 1 < self._log.first_index:
+        at = self._engine.applied_index if index is None else index
+        if at > self._engine.applied_index or at - 1 < self._log.first_index:
             return None
         before = self._log.read_entries(at - 1, 1, self._settings.batch_bytes)[0]
         last = self._log.read_entries(at, 1, self._settings.batch_bytes)[0]
@@ -576,7 +576,7 @@ class RaftNode:
         current state machine, and then the journal is reset. Proposals at or below the snapshot's
         index end as ``Unknown``. Raises: FatalStop.
         """
-        decision = decide_install(self._log, self._engine.commit_index(), point)
+        decision = decide_install(self._log, self._engine.commit_index, point)
         if decision is InstallDecision.INSTALL and not self._has_entry_space():
             # Resetting the journal allocates a segment, and by then the swap cannot be undone.
             return InstallDecision.IGNORE
@@ -602,7 +602,7 @@ class RaftNode:
         self._membership.connected.add(peer)
         self._follower.connected()
         self._election.connected(peer)
-        if self._engine.is_leader() and self._membership.is_replication_target(peer):
+        if self._engine.is_leader and self._membership.is_replication_target(peer):
             self._replicator.connected(peer)
             self._replication_due = True
             self._wake()
@@ -636,7 +636,7 @@ class RaftNode:
             self._links.flush()  # An acknowledgement must not wait for apply.
         self._follower.advance_commit()
         engine.library_tick()
-        if engine.is_leader():
+        if engine.is_leader:
             self._lead()
         else:
             self._proposals.refuse_queued()
@@ -646,12 +646,12 @@ class RaftNode:
             if log.synced_index > synced_index:
                 self._wake()
         self._follower.flush_replies()
-        if self._membership.storage_nodes and engine.is_leader():
+        if self._membership.storage_nodes and engine.is_leader:
             nodes = self._membership.connected_storage_nodes()
             self._schedule_tick(self._storage_feed.send_due(nodes))
         now = self._clock.monotonic()
-        if engine.applied_index() != self._last_applied_index:
-            self._last_applied_index = engine.applied_index()
+        if engine.applied_index != self._last_applied_index:
+            self._last_applied_index = engine.applied_index
             self._idle_from_s = now + _IDLE_AFTER_S
         if now >= self._sweep_at_s:
             self._sweep_at_s = now + SWEEP_S
@@ -666,7 +666,7 @@ class RaftNode:
         if self._membership.release_departing():
             self._replication_due = True
         self._watch_own_disk()
-        if self._proposals.are_held and self._engine.is_leader():
+        if self._proposals.are_held and self._engine.is_leader:
             self._request_transfer()
 
     def _watch_own_disk(self) -> None:
@@ -727,17 +727,17 @@ class RaftNode:
         is_stuck = min(self._applier.busy_s, now - self._probed_at_s) > _PROBE_AFTER_S
         is_needed = self._is_probe_requested or (is_stuck and self._proposals.are_pending)
         self._is_probe_requested = False
-        is_quiet = self._engine.commit_index() == log.last_index and not self._proposals.are_held
+        is_quiet = self._engine.commit_index == log.last_index and not self._proposals.are_held
         if is_needed and is_quiet and self._has_entry_space():
             self._probed_at_s = now
-            log.add(NO_OP, log.last_index + 1, self._engine.term())
+            log.add(NO_OP, log.last_index + 1, self._engine.term)
             self.send_appends()
 
     def _request_transfer(self) -> None:
         last = self._log.last_index
         for peer in self._membership.connected_voters():
             if self._engine.match_index(peer) == last and self._transfer_target in (None, peer):
-                self._send(peer, m.Transfer(self._engine.term()))
+                self._send(peer, m.Transfer(self._engine.term))
                 return
 
     # --- hooks that the engine calls --------------------------------------------------------------
@@ -772,7 +772,7 @@ class RaftNode:
 
     def apply_committed(self) -> bool:
         # The engine calls this right after its commit rule, even if it has just stepped down.
-        if (commit_index := self._engine.commit_index()) != self._published_commit:
+        if (commit_index := self._engine.commit_index) != self._published_commit:
             self._published_commit = commit_index
             self.listener.publish_position()
         return self._applier.tick()
@@ -794,9 +794,9 @@ class RaftNode:
         elif kind == "request_vote":
             if node in self._membership.connected:
                 log_term, log_index = self._election.log_end()
-                self._send(node, m.RequestVote(self._engine.term(), log_index, log_term))
+                self._send(node, m.RequestVote(self._engine.term, log_index, log_term))
         elif kind == "response_vote":
-            self._send(node, m.Vote(self._engine.term()))
+            self._send(node, m.Vote(self._engine.term))
         else:
             raise FatalStop(f"raft: unexpected message from PySyncObj: {kind}", exit_code=EXIT_BUG)
 
@@ -823,11 +823,11 @@ class RaftNode:
                 if self._is_redundant(peer, message):
                     return
             case m.ConfirmTerm():
-                is_current = message.term == engine.term()
-                self._send(peer, m.ConfirmTermReply(message.seq, engine.term(), is_current))
+                is_current = message.term == engine.term
+                self._send(peer, m.ConfirmTermReply(message.seq, engine.term, is_current))
                 return
             case m.ConfirmTermReply():
-                if message.term <= engine.term():
+                if message.term <= engine.term:
                     self._read_index.confirmed_by(peer, message)
                     return
                 self._adopt(peer, message.term)
@@ -837,7 +837,7 @@ class RaftNode:
             case m.ReadIndexReply():
                 committed = self._follower.on_read_index(message.term, message.index)
                 self._read_index.answered(message)
-                if committed <= engine.commit_index():
+                if committed <= engine.commit_index:
                     return
             case m.NeedSnapshot():
                 if self._follower.on_need_snapshot(peer, message):
@@ -869,7 +869,7 @@ class RaftNode:
         if self._log.synced_index >= overdue.index:
             self._overdue = None
             return False
-        if message.term <= self._engine.term():
+        if message.term <= self._engine.term:
             return False
         self._engine.step_down()
         self._proposals.close()  # Only the new leader can report their results.
@@ -892,7 +892,7 @@ class RaftNode:
             case m.RequestVote() | m.Vote() | m.PreVoteOk() | m.Transfer() | m.NewerTerm():
                 may_save_vote = True
             case m.Append() | m.AppendReply() | m.ConfirmTermReply() | m.NeedSnapshot():
-                may_save_vote = message.term > self._engine.term()
+                may_save_vote = message.term > self._engine.term
             case _:
                 assert_never(message)
         return may_save_vote and self.listener.free_bytes() < self._settings.vote_free_bytes_min
@@ -901,8 +901,8 @@ class RaftNode:
         engine = self._engine
         self._adopt(peer, reply.term)
         if (
-            reply.term == engine.term()
-            and engine.is_leader()
+            reply.term == engine.term
+            and engine.is_leader
             and self._membership.is_replication_target(peer)
         ):
             can_send = self._replicator.replied(peer, reply)
@@ -915,11 +915,11 @@ class RaftNode:
         storage node's reply never needs a tick, because ``StorageFeed`` has its own schedule.
         """
         if peer in self._membership.storage_nodes:
-            return self._engine.is_leader()
+            return self._engine.is_leader
         return (
             reply.success
-            and reply.next_index <= self._engine.commit_index() + 1
-            and self._engine.is_leader()
+            and reply.next_index <= self._engine.commit_index + 1
+            and self._engine.is_leader
             and peer in self._membership.voters
             and not self._replication_due
             and not self._proposals.are_held
@@ -927,7 +927,7 @@ class RaftNode:
 
     def _adopt(self, peer: NodeId, term: int) -> None:
         """Step down into ``term`` if it is higher than the current term."""
-        if term > self._engine.term():
+        if term > self._engine.term:
             self._engine.adopt_term(peer, term)
 
     # --- helpers ----------------------------------------------------------------------------------
@@ -974,7 +974,7 @@ class RaftNode:
         if (
             peer in self._membership.storage_nodes
             and isinstance(message, m.ReadIndexReply)
-            and self._engine.is_leader()
+            and self._engine.is_leader
             and self._replicator.lacks_committed(peer)
         ):
             self._storage_feed.hurry(peer)

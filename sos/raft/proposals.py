@@ -74,7 +74,7 @@ class Proposals:
         """Queue ``payload``. Returns False if it was refused at once."""
         assert payload[0] in PROPOSED_KINDS
         hit("raft.propose.before")
-        if not self._engine.is_leader():
+        if not self._engine.is_leader:
             done(Refused(reason=RefusedReason.NOT_LEADER))
             return False
         if len(self._queue) >= self._settings.proposals_max:
@@ -88,14 +88,14 @@ class Proposals:
         engine = self._engine
         log = self._log
         queue = self._queue
-        if not engine.is_leader():
+        if not engine.is_leader:
             self.refuse_queued()
             return False
         now = self._clock.monotonic()
         if self.held_until_s > now:
             return False
-        term = engine.term()
-        room = engine.commit_index() + self._settings.uncommitted_entries_max - log.last_index
+        term = engine.term
+        room = engine.commit_index + self._settings.uncommitted_entries_max - log.last_index
         is_new = False
         while queue and room > 0 and log.unsynced_bytes < self._settings.unsynced_bytes_max:
             payload, done = queue.popleft()

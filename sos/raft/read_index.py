@@ -249,7 +249,7 @@ class ReadIndex:
         engine = self._engine
         requests = self._requests
         rounds = self._rounds
-        if engine.is_leader():
+        if engine.is_leader:
             for waiter in requests.take_all():
                 rounds.add(waiter)
             self._advance_rounds()
@@ -258,13 +258,13 @@ class ReadIndex:
             if isinstance(stranded, LocalBarrier):
                 requests.add(stranded)
             else:
-                self._send(stranded.node, m.ReadIndexReply(stranded.seq, engine.term(), 0))
+                self._send(stranded.node, m.ReadIndexReply(stranded.seq, engine.term, 0))
         leader = engine.leader()
         if leader is not None and leader in self._membership.connected:
-            requests.follow(engine.term())
+            requests.follow(engine.term)
             seq = requests.next_request(now_s=self._clock.monotonic())
             if seq is not None:
-                self._send(leader, m.ReadIndexRequest(seq, engine.term()))
+                self._send(leader, m.ReadIndexRequest(seq, engine.term))
 
     def _advance_rounds(self) -> None:
         """On the leader, finish the confirmed rounds, and start a round if one is due."""
@@ -273,11 +273,11 @@ class ReadIndex:
         self._answer_confirmed()
         engine = self._engine
         rounds = self._rounds
-        term = engine.term()
+        term = engine.term
         # Until an entry of this term commits, acknowledged entries may lie above the commit index.
         if engine.own_term_committed():
             seq = rounds.begin(
-                now_s=self._clock.monotonic(), term=term, commit_index=engine.commit_index()
+                now_s=self._clock.monotonic(), term=term, commit_index=engine.commit_index
             )
             if seq is not None:
                 for peer in self._membership.connected_voters():
@@ -285,7 +285,7 @@ class ReadIndex:
         self._answer_confirmed()
 
     def _answer_confirmed(self) -> None:
-        term = self._engine.term()
+        term = self._engine.term
         membership = self._membership
         for index, waiters in self._rounds.finished(
             term=term, voters=membership.voters, self_node=membership.self_id
@@ -298,7 +298,7 @@ class ReadIndex:
 
     def confirmed_by(self, peer: str, answer: m.ConfirmTermReply) -> None:
         """Count a peer's confirmation that it is still in this leader's term."""
-        if answer.is_current and answer.term == self._engine.term() and self._engine.is_leader():
+        if answer.is_current and answer.term == self._engine.term and self._engine.is_leader:
             self._rounds.answered(peer, answer.seq, answer.term)
             self._advance_rounds()
 
@@ -307,9 +307,9 @@ class ReadIndex:
         engine = self._engine
         membership = self._membership
         if engine.own_term_committed() and self._rounds.is_confirmed(
-            ask.term == engine.term(), {peer}, membership.voters, membership.self_id
+            ask.term == engine.term, {peer}, membership.voters, membership.self_id
         ):
-            self._send(peer, m.ReadIndexReply(ask.seq, ask.term, engine.commit_index()))
+            self._send(peer, m.ReadIndexReply(ask.seq, ask.term, engine.commit_index))
             return
         deadline_s = self._clock.monotonic() + self._slowdown.disk_stretched(
             self._settings.barrier_s_max

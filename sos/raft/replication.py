@@ -144,7 +144,7 @@ class Replicator:
         """Whether ``peer`` is being probed, or a committed entry has not been sent to it yet."""
         state = self._peers.get(peer)
         is_probing = state is not None and state.probing
-        return is_probing or self._engine.next_index(peer) <= self._engine.commit_index()
+        return is_probing or self._engine.next_index(peer) <= self._engine.commit_index
 
     def waits_for_disk(self, peer: NodeId) -> bool:
         """Whether ``peer`` cannot catch up until this node's disk has served a read."""
@@ -179,13 +179,13 @@ class Replicator:
         state = self._peers.setdefault(peer, _Peer())
         next_index = engine.next_index(peer)
         if next_index <= self._snapshot_only_index:
-            self._send(peer, encode(NeedSnapshot(engine.term(), self._snapshot_only_index)))
+            self._send(peer, encode(NeedSnapshot(engine.term, self._snapshot_only_index)))
             return None
         stop = min(log.last_index, self._limits.get(peer, log.last_index)) + 1
         if self._is_storage(peer):
             # A demoted voter with uncommitted entries could have the longest log. It would refuse
             # its vote to the nodes that still count it, and never campaign itself.
-            stop = engine.commit_index() + 1
+            stop = engine.commit_index + 1
         entries: list[Entry] = []
         room = settings.unacked_bytes_max - state.unacked_bytes
         pause_s = self._pause_s(state)
@@ -203,7 +203,7 @@ class Replicator:
         self.unacked_bytes_peak = max(self.unacked_bytes_peak, state.unacked_bytes)
         if next_index >= stop or state.unacked_bytes >= settings.unacked_bytes_max:
             return None
-        if engine.match_index(peer) < engine.commit_index() and self._can_spare(peer):
+        if engine.match_index(peer) < engine.commit_index and self._can_spare(peer):
             state.paused_until_s = self._clock.monotonic() + settings.append_pause_s
             if self._is_learner(peer):
                 state.learner_pause_until_s = self._clock.monotonic() + settings.learner_pause_s
@@ -234,7 +234,7 @@ class Replicator:
     def _append_frame(self, prev_index: int, entries: Sequence[Entry]) -> bytes:
         """Encode an append. The last frame is cached for other peers at the same position."""
         engine = self._engine
-        key = (engine.term(), engine.commit_index(), prev_index, len(entries))
+        key = (engine.term, engine.commit_index, prev_index, len(entries))
         if key != self._frame_key:
             commands = [entry[0] for entry in entries]
             terms = [entry[2] for entry in entries]

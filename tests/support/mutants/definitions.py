@@ -71,7 +71,7 @@ MUTANTS: Final = (
                 "RaftNode._tick",
                 "self._follower.advance_commit()",
                 """
-                if engine.is_leader():
+                if engine.is_leader:
                     engine.advance_commit(log.synced_index)
                 """,
             )
@@ -1720,7 +1720,7 @@ MUTANTS: Final = (
         name="M148",
         bug="The journal is compacted past the catalog's durable index.",
         promises=("P1",),
-        edits=[Edit("RaftNode.compact", "min(...)", "self._engine.applied_index()")],
+        edits=[Edit("RaftNode.compact", "min(...)", "self._engine.applied_index")],
         tests={"sim": ["test_compaction_stops_at_the_durable_index_of_the_catalog"]},
     ),
     Mutant(

@@ -65,7 +65,7 @@ def _no_fsync(patch: pytest.MonkeyPatch) -> None:
 
 def _ack_before_sync(patch: pytest.MonkeyPatch) -> None:
     def reply(self: Any, peer: str, next_index: int, *, reset: bool, success: bool) -> None:
-        self._send(peer, AppendReply(self._engine.term(), next_index, reset, success))
+        self._send(peer, AppendReply(self._engine.term, next_index, reset, success))
 
     patch.setattr(Follower, "reply", reply)
 
@@ -208,7 +208,7 @@ def _barrier_without_majority(patch: pytest.MonkeyPatch) -> None:
 
 
 def _barrier_before_own_term(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(RaftEngine, "own_term_committed", RaftEngine.is_leader)
+    patch.setattr(RaftEngine, "own_term_committed", lambda self: self.is_leader)
 
 
 def _lists_unguarded(patch: pytest.MonkeyPatch) -> None:

@@ -26,12 +26,15 @@ class _Behind:
         self.commands: dict[int, bytes] = {}  # All other entries are no-ops.
         self.entries_read = 0
 
+    @property
     def commit_index(self) -> int:
         return self.last
 
+    @property
     def applied_index(self) -> int:
         return self.applied
 
+    @property
     def is_leader(self) -> bool:
         return False
 

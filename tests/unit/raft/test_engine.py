@@ -36,7 +36,8 @@ def test_a_missing_name_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_every_hook_overrides_a_name_of_the_library() -> None:
     """Each ``_SyncObj__`` method of the subclass exists in the library and is checked at start."""
-    hooks = [name for name in vars(RaftEngine) if name.startswith("_SyncObj__")]
+    methods = [name for name, value in vars(RaftEngine).items() if callable(value)]
+    hooks = [name for name in methods if name.startswith("_SyncObj__")]
 
     assert len(hooks) >= 13
     assert all(hasattr(syncobj.SyncObj, name) for name in hooks)
