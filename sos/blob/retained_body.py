@@ -9,7 +9,7 @@ from sos.base.checksum import crc64nvme
 from sos.base.errors import Unavailable
 from sos.base.limits import BLOCK_BYTES
 from sos.blob.block_fetch import Blocks
-from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer
+from sos.blob.store.buffers import PAGE_BYTES, aligned_buffer, is_aligned
 from sos.blob.upload_memory import UploadMemory
 
 Chunks = AsyncIterator[bytes | memoryview]
@@ -19,6 +19,12 @@ _BUFFER_BYTES: Final = BLOCK_BYTES + 2 * PAGE_BYTES  # The memory behind one blo
 def buffer_bytes(size_bytes: int) -> int:
     """Return the memory that a retained body of this size takes."""
     return -(-size_bytes // BLOCK_BYTES) * _BUFFER_BYTES
+
+
+def _is_own_block(chunk: memoryview) -> bool:
+    """Whether ``chunk`` is an aligned block that keeps no more memory than a copy would."""
+    is_block = len(chunk) == BLOCK_BYTES and is_aligned(chunk)
+    return is_block and memoryview(chunk.obj).nbytes <= _BUFFER_BYTES
 
 
 class RetainedBody:
@@ -70,8 +76,12 @@ class RetainedBody:
         self.is_complete = True
 
     def _append(self, rest: memoryview) -> None:
-        """Copy the bytes, because a chunk may be a small view of a large buffer."""
+        """Keep a whole block as it is. Copy other chunks, which may be views of large buffers."""
         self.crc = crc64nvme(rest, self.crc)
+        if not self.size_bytes % BLOCK_BYTES and _is_own_block(rest):
+            self._blocks.append(rest)
+            self.size_bytes += BLOCK_BYTES
+            return
         while rest:
             filled = self.size_bytes % BLOCK_BYTES
             if not filled:

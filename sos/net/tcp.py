@@ -3,10 +3,12 @@
 Only Linux is asked about a socket's queues. Elsewhere, callers rely on the transport's buffers.
 """
 
+import asyncio
 import os
 import socket
 import struct
 import sys
+from contextlib import suppress
 from typing import Final
 
 if sys.platform == "linux":
@@ -46,6 +48,30 @@ def unread_bytes(sock: socket.socket) -> int:
     if sys.platform == "linux":
         return int.from_bytes(fcntl.ioctl(sock.fileno(), termios.FIONREAD, bytes(4)), sys.byteorder)
     return 0
+
+
+async def wait_for_unread(sock: socket.socket, count: int, timeout_s: float) -> None:
+    """Wait until ``count`` bytes are unread, with one wake-up instead of one for each packet.
+
+    The socket's transport must be paused. The wait may end early, as at the end of the stream, or
+    where the kernel cannot buffer that much (socket(7), SO_RCVLOWAT).
+    """
+    if sys.platform != "linux":
+        return
+    loop = asyncio.get_running_loop()
+    is_readable = asyncio.Event()
+    # The loop refuses to watch a transport's own descriptor.
+    with suppress(OSError, TimeoutError), socket.socket(fileno=os.dup(sock.fileno())) as own:
+        own.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, count)
+        try:
+            # Since Linux 4.18, the mark enlarges the buffer. A smaller buffer would block the peer.
+            if own.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) >= count:
+                loop.add_reader(own.fileno(), is_readable.set)
+                async with asyncio.timeout(timeout_s):
+                    await is_readable.wait()
+        finally:
+            loop.remove_reader(own.fileno())
+            own.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
 
 
 def receive_into(sock: socket.socket, space: memoryview) -> int:

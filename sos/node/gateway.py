@@ -37,7 +37,7 @@ from sos.base.reporting.telemetry import log
 from sos.base.timing.clock import Clock, SystemIds
 from sos.base.timing.cpu_waits import CpuWaits
 from sos.base.timing.slowdown import Slowdown
-from sos.blob.store.buffers import forget_unneeded
+from sos.blob.store.buffers import forget_unneeded, size_pool
 from sos.catalog.integrity.scan import scan_running
 from sos.catalog.store.reader import CatalogReader, StoreReader
 from sos.config.model import Config
@@ -232,6 +232,7 @@ async def _open_front_end(
     config = inheritance.config
     settings = s3_settings(config)
     sizes = memory_sizes(config)
+    size_pool(sizes.uploads)
     memory = MemoryMonitor(sizes.short_at, forget_unneeded)
     stack.callback(memory.close)
     tracer = Tracer(

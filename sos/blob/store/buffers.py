@@ -19,14 +19,18 @@ PAGE_BYTES: Final = 4096
 # The size classes fit batched blobs, pieces and blocks, each with its checksum and padding for
 # alignment.
 _POOLED_BYTES: Final = tuple(BLOCK_BYTES // part + 2 * PAGE_BYTES for part in (16, 8, 2, 1))
-# The most idle memory that each size class keeps. Large bodies use only blocks.
-_FREE_BYTES_MAX: Final = dict.fromkeys(_POOLED_BYTES, 8 * MIB) | {_POOLED_BYTES[-1]: 16 * MIB}
+# Large bodies use only blocks. A body that is encoded on arrival releases all its blocks at once.
+_FREE_BLOCK_BYTES_MIN: Final = 16 * MIB
+_FREE_BLOCK_BYTES_MAX: Final = 96 * MIB
 
 # This state is process-wide. Any thread may release a buffer, which is safe because single dict and
 # list operations are atomic.
 _free: Final[dict[int, list[bytes]]] = {size: [] for size in _POOLED_BYTES}
 # The low-water mark of each free list since the last ``forget_unneeded``.
 _unneeded: Final[dict[int, int]] = dict.fromkeys(_POOLED_BYTES, 0)
+# The most unused memory that each size class keeps.
+_free_bytes_max: Final = dict.fromkeys(_POOLED_BYTES, 8 * MIB)
+_free_bytes_max[_POOLED_BYTES[-1]] = _FREE_BLOCK_BYTES_MIN
 
 
 class _Region(io.BytesIO):
@@ -41,7 +45,7 @@ class _Region(io.BytesIO):
     def __del__(self) -> None:
         memory = self.getvalue()
         free = _free.get(len(memory))
-        if free is not None and len(free) * len(memory) < _FREE_BYTES_MAX[len(memory)]:
+        if free is not None and len(free) * len(memory) < _free_bytes_max[len(memory)]:
             free.append(memory)
 
 
@@ -64,6 +68,12 @@ def _region(count: int) -> _Region:
             _unneeded[size] = min(_unneeded[size], len(free))
             return _Region(memory)
     return _Region(bytes(count))
+
+
+def size_pool(upload_bytes: int) -> None:
+    """Let the unused blocks take up to a quarter of this process's budget for uploads."""
+    share_bytes = max(upload_bytes // 4, _FREE_BLOCK_BYTES_MIN)
+    _free_bytes_max[_POOLED_BYTES[-1]] = min(share_bytes, _FREE_BLOCK_BYTES_MAX)
 
 
 def forget_unneeded() -> None:

@@ -32,7 +32,7 @@ _MACOS_USAGE: Final = struct.Struct("=72xQ16x")  # rusage_info_v0.ri_phys_footpr
 class MemoryMonitor:
     """Reports a shortage when this process uses more than ``short_at_bytes``.
 
-    ``forget`` releases pooled buffers that were not needed recently.
+    ``forget`` releases the pooled buffers that were not needed since its last call.
     """
 
     def __init__(self, short_at_bytes: int, forget: Callable[[], None]) -> None:
@@ -70,6 +70,7 @@ class MemoryMonitor:
             return False
         if not self._collect_if_due():
             return True
+        self._forget()  # The trim then finds no buffer needed, so that none causes a rejection.
         self._trim_now()
         held_bytes = self._held_bytes()
         if held_bytes > self._short_at_bytes:

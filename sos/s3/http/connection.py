@@ -12,6 +12,7 @@ The connection guarantees the following:
 
 import asyncio
 import re
+import socket
 from collections.abc import Callable
 from typing import Final, Protocol, cast
 
@@ -342,12 +343,20 @@ class Connection(asyncio.Protocol):
 
     def unread_bytes(self) -> int:
         """Return how many bytes ``receive_into`` can take now. With TLS it can take none."""
+        raw = self._plain_socket()
+        return 0 if raw is None else tcp.unread_bytes(raw)
+
+    async def wait_for_unread(self, count: int, timeout_s: float) -> None:
+        """Stop reading, and let ``count`` bytes collect in the kernel. The wait may end early."""
+        if (raw := self._plain_socket()) is not None:
+            self._pause_reading()
+            await tcp.wait_for_unread(raw, count, timeout_s)
+
+    def _plain_socket(self) -> socket.socket | None:
         transport = self._transport
         if transport is None or transport.is_closing() or self.tls_version:
-            return 0
-        if (raw := transport.get_extra_info("socket")) is None:
-            return 0
-        return tcp.unread_bytes(raw)
+            return None
+        return cast("socket.socket | None", transport.get_extra_info("socket"))
 
     def receive_into(self, space: memoryview) -> int:
         """Read from the socket without the transport's copies, and return the count.

@@ -19,6 +19,8 @@ from sos.s3.http.parser import CONTINUE, TransferDecoder, WireError, WireHead
 QUEUE_BYTES_MAX: Final = 128 * KIB
 # A slow client's bytes are passed on after this time, so that peers see the upload make progress.
 GATHER_S_MAX: Final = 5.0
+# A client that needs longer for a block is read piece by piece.
+_ARRIVAL_S_MAX: Final = 0.25
 
 
 class BodyTruncated(Exception):
@@ -49,6 +51,8 @@ class BodySource(Protocol):
 
     def unread_bytes(self) -> int: ...
 
+    async def wait_for_unread(self, count: int, timeout_s: float) -> None: ...
+
     def receive_into(self, space: memoryview) -> int: ...
 
 
@@ -62,6 +66,7 @@ class RequestBody:
         "_error",
         "_expires",
         "_gathers_until",
+        "_has_missed_arrival",
         "_next",
         "_queue",
         "_queue_bytes_max",
@@ -96,6 +101,7 @@ class RequestBody:
         self._error: Exception | None = None
         self._waiter: asyncio.Future[None] | None = None
         self._gathers_until = 0.0  # until this time, only a full queue wakes the reader
+        self._has_missed_arrival = False
         self._expires = now + BODY_S_MAX
         self._slow_s = 0.0  # time spent waiting for the client; _slow_bytes arrived in that time
         self._slow_bytes = 0
@@ -209,6 +215,23 @@ class RequestBody:
         if missing > self._remaining or self._decoder is not None or self._error is not None:
             return False
         return missing <= 0 or missing <= self._connection.unread_bytes()
+
+    async def wait_for_arrival(self, count: int) -> bool:
+        """Wait briefly for ``has_arrived`` without reading the socket, and return its result.
+
+        A body waits in vain at most once. Bytes that never arrive as a whole, such as those of a
+        short last block, are not waited for.
+        """
+        if self.has_arrived(count):
+            return True
+        missing = count - self._queued_bytes
+        is_plain = self._decoder is None and self._error is None and not self.is_throttled
+        if self._has_missed_arrival or missing > self._remaining or not is_plain:
+            return False
+        self._send_continue()
+        await self._connection.wait_for_unread(missing, _ARRIVAL_S_MAX)
+        self._has_missed_arrival = not self.has_arrived(count)
+        return not self._has_missed_arrival
 
     def read_into(self, space: memoryview) -> int:
         """Fill ``space`` with bytes for which ``has_arrived`` is true, and return their count.

@@ -152,11 +152,11 @@ class Upload:
         with admission.upload():
             while not is_ended:
                 wanted = BLOCK_BYTES - len(rest)
-                if self._arrived(wanted) is None:
+                if (direct := self._direct()) is None or not await direct.wait_for_arrival(wanted):
                     await gather(raw, admission.queue_bytes)
                 async with admission.slots:
-                    if (arrived := self._arrived(wanted)) is not None:
-                        block = _receive_block(arrived, rest)
+                    if (direct := self._direct()) is not None and direct.has_arrived(wanted):
+                        block = _receive_block(direct, rest)
                         rest = b""
                     else:
                         pieces, is_ended = await self._take(wanted)
@@ -168,15 +168,15 @@ class Upload:
                         yield block
                     del block
 
-    def _arrived(self, count: int) -> RequestBody | None:
-        """Return the body if its next ``count`` bytes can go directly into a block.
+    def _direct(self) -> RequestBody | None:
+        """Return the body if its bytes can go directly from the socket into blocks.
 
         A block is allocated only for bytes that have arrived, so a slow client never holds one.
         """
         raw = self._raw
         if self._decoder is not None or self._admission.queue_bytes < BLOCK_BYTES:
             return None
-        return raw if isinstance(raw, RequestBody) and raw.has_arrived(count) else None
+        return raw if isinstance(raw, RequestBody) else None
 
     async def _take(self, bytes_min: int) -> tuple[list[Buffer], bool]:
         """Decode queued pieces until ``bytes_min`` is reached, and say if the body has ended."""

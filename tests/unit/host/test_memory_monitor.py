@@ -6,13 +6,15 @@ import os
 import platform
 import subprocess
 import sys
+import tracemalloc
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from sos.base.limits import BLOCK_BYTES
-from sos.blob.store.buffers import aligned_buffer, forget_unneeded
+from sos.base.limits import BLOCK_BYTES, GIB, MIB
+from sos.blob.store.buffers import aligned_buffer, forget_unneeded, size_pool
 from sos.host.memory import memory_monitor
 
 
@@ -83,6 +85,38 @@ def test_unused_pooled_buffers_are_freed(trim_periodically: Callable[[], None]) 
         _fill_blocks(1)
     trim_periodically()
     assert before - _resident_kib() > 5 * BLOCK_BYTES // 1024
+
+
+@pytest.fixture
+def empty_pool():
+    forget_unneeded()
+    forget_unneeded()
+    yield
+    size_pool(0)
+
+
+@pytest.mark.parametrize(
+    ("upload_bytes", "kept_mib"), [(32 * MIB, 16), (160 * MIB, 40), (4 * GIB, 96)]
+)
+def test_pool_of_blocks_follows_the_budget(empty_pool, upload_bytes, kept_mib):
+    size_pool(upload_bytes)
+    tracemalloc.start()
+    try:
+        _fill_blocks(110)
+        assert tracemalloc.get_traced_memory()[0] / MIB == pytest.approx(kept_mib, abs=1.5)
+    finally:
+        tracemalloc.stop()
+
+
+def test_pooled_buffers_cause_no_shortage(empty_pool):
+    size_pool(4 * GIB)
+    with closing(memory_monitor.MemoryMonitor(0, forget_unneeded)) as trimming:
+        assert trimming.is_short()
+    memory = memory_monitor.MemoryMonitor(_resident_kib() * 1024 + 30 * MIB, forget_unneeded)
+    _fill_blocks(60)
+
+    assert not memory.is_short()
+    memory.close()
 
 
 def _fill_blocks(count: int) -> None:

@@ -11,6 +11,8 @@ from unittest.mock import Mock
 import pytest
 import uvloop
 
+from sos.base.limits import MIB
+from sos.s3.http import request_body
 from sos.s3.http.connection import Connection
 from sos.s3.http.request_body import BodyTruncated, ClientGone
 
@@ -34,10 +36,10 @@ class Handler:
 
 
 @asynccontextmanager
-async def request(start):
+async def request(start, connect=socket.socketpair):
     """Send ``start``. Later bytes stay in the kernel until the test yields to the event loop."""
     loop, handler = asyncio.get_running_loop(), Handler()
-    client, server = socket.socketpair()
+    client, server = connect()
     transport, _ = await loop.connect_accepted_socket(
         lambda: Connection(handler, loop, lambda _: None), server
     )
@@ -105,5 +107,131 @@ def test_chunk_framing_is_never_taken_for_the_body():
 
             assert not body.has_arrived(3)
             assert await body.read() == b"abc"
+
+    uvloop.run(scenario())
+
+
+# --- waiting for a whole block --------------------------------------------------------------------
+LARGE_BODY = Random(2).randbytes(MIB + 10)
+LARGE_HEAD = HEAD.replace(b"9000", b"%d" % len(LARGE_BODY))
+
+
+def tcp_pair():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        client = socket.create_connection(listener.getsockname())
+        return client, listener.accept()[0]
+
+
+@pytest.fixture
+def endless_wait(monkeypatch):
+    """A wait that only its timeout would end then fails the test."""
+    monkeypatch.setattr(request_body, "_ARRIVAL_S_MAX", 3600)
+
+
+def test_whole_block_is_awaited_and_the_short_rest_is_not(endless_wait):
+    def send_in_packets(client):
+        for start in range(0, MIB, 4096):
+            client.sendall(LARGE_BODY[start : start + 4096])
+
+    async def scenario():
+        async with request(LARGE_HEAD, tcp_pair) as (client, body, handler):
+            sending = asyncio.create_task(asyncio.to_thread(send_in_packets, client))
+
+            assert await body.wait_for_arrival(MIB)
+            assert body.received_bytes == 0, "the transport has read the packets one by one"
+            assert take(body, MIB) == LARGE_BODY[:MIB]
+            await sending
+            assert not await body.wait_for_arrival(MIB)
+            client.sendall(LARGE_BODY[MIB:])
+            assert await body.read() == LARGE_BODY[MIB:]
+            client.sendall(HEAD + BODY)
+            assert await (await handler.next_body()).read()
+
+    uvloop.run(scenario())
+
+
+def test_slow_client_is_awaited_only_once(monkeypatch):
+    async def scenario():
+        async with request(LARGE_HEAD, tcp_pair) as (client, body, _):
+            client.sendall(b"first")
+            assert not await body.wait_for_arrival(MIB)
+            assert await body.read() == b"first"
+
+            monkeypatch.setattr(request_body, "_ARRIVAL_S_MAX", 3600)
+            assert not await body.wait_for_arrival(MIB)
+            client.sendall(b"second")
+            assert await body.read() == b"second"
+
+    uvloop.run(scenario())
+
+
+def test_client_that_expects_continue_gets_it_before_the_wait(endless_wait):
+    def send_after_continue(client):
+        assert client.recv(100).startswith(b"HTTP/1.1 100")
+        client.sendall(LARGE_BODY)
+
+    async def scenario():
+        head = LARGE_HEAD.replace(b"Host: h", b"Host: h\r\nExpect: 100-continue")
+        async with request(head, tcp_pair) as (client, body, _):
+            sending = asyncio.create_task(asyncio.to_thread(send_after_continue, client))
+
+            assert await body.wait_for_arrival(MIB)
+            await sending
+
+    uvloop.run(scenario())
+
+
+def test_end_of_the_stream_ends_the_wait(endless_wait):
+    async def scenario():
+        async with request(LARGE_HEAD, tcp_pair) as (client, body, _):
+            client.sendall(b"start")
+            asyncio.get_running_loop().call_soon(client.shutdown, socket.SHUT_WR)
+
+            assert not await body.wait_for_arrival(MIB)
+            assert await body.read() == b"start"
+            with pytest.raises(BodyTruncated):
+                await body.read()
+
+    uvloop.run(scenario())
+
+
+def test_cancelled_wait_leaves_the_socket_readable(endless_wait):
+    async def scenario():
+        async with request(LARGE_HEAD, tcp_pair) as (client, body, _):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(body.wait_for_arrival(MIB), 0.01)
+
+            client.sendall(b"start")
+            assert await body.read() == b"start"
+
+    uvloop.run(scenario())
+
+
+@pytest.mark.parametrize(
+    "obstacle", ["chunked", "small buffer", "no descriptor", "unix socket", "other system"]
+)
+def test_body_that_cannot_be_awaited_is_read_at_once(obstacle, endless_wait, monkeypatch):
+    head, start = LARGE_HEAD, b"start"
+    if obstacle == "chunked":
+        head = HEAD.replace(b"Content-Length: 9000", b"Transfer-Encoding: chunked")
+        start = b"5\r\nstart\r\n"
+
+    def connect():
+        client, server = socket.socketpair() if obstacle == "unix socket" else tcp_pair()
+        if obstacle == "small buffer":
+            server.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32 * 1024)
+        return client, server
+
+    async def scenario():
+        async with request(head, connect) as (client, body, _):
+            client.sendall(start)
+            with monkeypatch.context() as patch:
+                if obstacle == "no descriptor":
+                    patch.setattr(os, "dup", Mock(side_effect=OSError(errno.EMFILE, "too many")))
+                elif obstacle == "other system":
+                    patch.setattr("sos.net.tcp.sys", Mock(platform="darwin"))
+                assert not await body.wait_for_arrival(MIB)
+
+            assert await body.read() == b"start"
 
     uvloop.run(scenario())
