@@ -8,7 +8,7 @@ a decoder accepts every released version, and equal values have equal bytes. Dec
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from copy import replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import Annotated, Any, Final, get_args
 
 from msgspec import Meta
@@ -226,6 +226,7 @@ def decode_members(payload: bytes) -> tuple[Member, ...]:
     return decode_member_list(payload)[1]
 
 
+@lru_cache(maxsize=1)  # Every round of reports reads the same list many times.
 def decode_member_list(payload: bytes) -> tuple[int, tuple[Member, ...]]:
     """Return the epoch and the members in a log entry's payload. Raises: PackingError."""
     if payload[:1] != _MEMBERS_PREFIX:

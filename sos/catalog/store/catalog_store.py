@@ -105,6 +105,7 @@ class CatalogStore:
         self._held: list[Entry] = []
         # The index of the last entry, applied by this process, that reported a lost replica.
         self.loss_index = 0
+        self.control_index = 0  # See ``Batch.control_index``.
         self.begun_index = 0  # The last entry that this process has begun to apply.
         self._resizer = MapResizer()
         self._idle = IdleReaders()
@@ -218,7 +219,9 @@ class CatalogStore:
                 self._resizer.grow_ahead(self._environment)
             results = self._growing_map(lambda: list(map(self._open_batch().apply, entries)))
             self._held += entries
-            self.loss_index = max(self.loss_index, self._open_batch().loss_index)
+            batch = self._open_batch()
+            self.loss_index = max(self.loss_index, batch.loss_index)
+            self.control_index = max(self.control_index, batch.control_index, batch.loss_index)
         if not hold:
             self.commit()
         return results

@@ -271,10 +271,14 @@ class PeerState:
         return {
             peer: disk.unfinished_s
             for peer, disk in self._disks.all_fresh().items()
-            if classify(unfinished_s=disk.unfinished_s) is DiskClass.HUNG
-            if not self.is_up_to_date(peer)
-            or classify(unfinished_s=self._silent_s(peer, disk.unfinished_s)) is DiskClass.HUNG
+            if self._is_hung(peer, disk)
         }
+
+    def _is_hung(self, peer: NodeId, disk: DiskReport) -> bool:
+        return classify(unfinished_s=disk.unfinished_s) is DiskClass.HUNG and (
+            not self.is_up_to_date(peer)
+            or classify(unfinished_s=self._silent_s(peer, disk.unfinished_s)) is DiskClass.HUNG
+        )
 
     def has_stalled_disk(self, peer: NodeId) -> bool:
         """Return whether there is no evidence that the peer's disks work.
@@ -297,7 +301,8 @@ class PeerState:
         if disk is None:
             return False
         silent_s = self._silent_s(peer, disk.unfinished_s)
-        return disk.is_hung or silent_s >= spare_silent_s_max(disk.usual_s) or peer in self.hung_s()
+        is_overdue = silent_s >= spare_silent_s_max(disk.usual_s)
+        return disk.is_hung or is_overdue or self._is_hung(peer, disk)
 
     def needs_test_write(self, peer: NodeId) -> bool:
         """Return whether only a new log entry can show if the peer's disk works.

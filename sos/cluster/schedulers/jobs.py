@@ -1,6 +1,7 @@
 """Starts background jobs on gateway 0 and tracks them until they end."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -19,8 +20,8 @@ class Jobs:
     def __init__(self, link: LinkServer) -> None:
         self._link = link
         self._count = 0
-        self.message_count = 0  # The progress reports and outcomes of all jobs.
-        self._running: dict[int, tuple[GatewayConnection, _Listener]] = {}
+        self.message_counts: Counter[type] = Counter()  # Reports and outcomes, by type of job.
+        self._running: dict[int, tuple[GatewayConnection, _Listener, type]] = {}
 
     def start(self, job: Job[Any, Any], listener: _Listener) -> int | None:
         """Start a job and return its id. Return None if gateway 0 is not connected."""
@@ -28,22 +29,24 @@ class Jobs:
         if gateway is None:
             return None
         self._count += 1
-        self._running[self._count] = (gateway, listener)
+        self._running[self._count] = (gateway, listener, type(job))
         gateway.send(StartJob(self._count, type(job).__name__, msgpack.encode(job)))
         return self._count
 
     def cancel(self, job_id: int) -> None:
-        gateway, _ = self._running[job_id]
+        gateway, _, _ = self._running[job_id]
         gateway.send(CancelJob(job_id))
 
     def receive(self, connection: GatewayConnection, message: JobReport | JobDone) -> None:
         """Pass a message to its slot, if the job is running on this gateway."""
-        running = self._running.get(message.job_id)
-        if running is not None and running[0] is connection:
+        if message.job_id not in self._running:
+            return
+        gateway, listener, job_type = self._running[message.job_id]
+        if gateway is connection:
             if isinstance(message, JobDone):
                 del self._running[message.job_id]
-            self.message_count += 1
-            running[1](message)
+            self.message_counts[job_type] += 1
+            listener(message)
 
     def gateway_lost(self, connection: GatewayConnection) -> None:
         """Fail all jobs that were running on this gateway."""

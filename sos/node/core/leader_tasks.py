@@ -47,7 +47,7 @@ class LeaderTasks:
         self._jobs = [
             LeaderJobScheduler(job, member.jobs, clock, job.pause_s(config)) for job in jobs
         ]
-        self.table = LeaderTable()  # The result of the last ``run``.
+        self.table = LeaderTable()  # The result of the last ``run`` or ``update_table``.
         # The command that the members' last reports have made due.
         self._wanted_mark: SetNodeOut | None = None
         runner = partial(
@@ -95,8 +95,12 @@ class LeaderTasks:
         """Run the tasks that follow each full report, and update ``table``."""
         member = self._member
         self._record_recovery()
-        member.membership.reconciler.update(member_views(member))
-        views = member_views(member)  # Read again, because the reconciler may have added learners.
+        reconciler = member.membership.reconciler
+        views = member_views(member)
+        before = member.raft.members, reconciler.learners
+        reconciler.update(views)
+        if before != (member.raft.members, reconciler.learners):
+            views = member_views(member)
         self._transfer_if_disk_is_bad(own_disk, views)
         self._probe_suspect_disks(views)
         self._balance(views)
@@ -105,9 +109,17 @@ class LeaderTasks:
             for job in self._jobs:
                 job.update(view, None if time is None else time.earlier_ms)
         self._start_steps(*self._after_report)
+        member.membership.partitions.update(reporting_members(member), member.peers.unreached())
+        self._count_and_tabulate(views)
+
+    def update_table(self) -> None:
+        """Run in place of ``run`` in a round in which only figures have changed."""
+        self._count_and_tabulate(member_views(self._member))
+
+    def _count_and_tabulate(self, views: list[MemberView]) -> None:
+        member = self._member
         to_remove = member.membership.changes.member_to_remove
         member.replication.under_replication.update(views, to_remove)
-        member.membership.partitions.update(reporting_members(member), member.peers.unreached())
         self.table = leader_table(member, views)
 
     def run_during_migration(self) -> None:

@@ -24,10 +24,10 @@ from sos.cluster.reporting.storage_report import own_storage
 from sos.config.model import Config
 from sos.net.queue_libraries import brokers_without_library
 from sos.node.core.gateway_state import GatewayState
-from sos.node.core.idle_rounds import IdleRounds
 from sos.node.core.leader_tasks import LeaderTasks
 from sos.node.core.listed_hosts import HostAdmission
 from sos.node.core.member_list_watcher import MemberListWatcher
+from sos.node.core.report_rounds import ReportRounds, Round
 from sos.node.core.watchdogs import GatewayWatchdog
 from sos.status.capacity_types import StorageReport
 
@@ -93,7 +93,7 @@ class Reporter:
         self._settings = settings
         self._config = config
         self._brokers_without_library = tuple(map(str, brokers_without_library()))
-        self._idle_rounds = IdleRounds(member, clock)
+        self._rounds = ReportRounds(member, clock)
         self._admission = HostAdmission(member, config, clock) if config.has_generated_key else None
 
     def report(self) -> None:
@@ -107,8 +107,13 @@ class Reporter:
         self._record_locally(report, disk, storage)
         peers = member.connected()
         self._send(peers, report)  # Peers need this to count the node as in sync.
-        if self._idle_rounds.is_full_round_due(self._leader_tasks.table):
-            self._run_full_round(peers, disk, storage)
+        kind = self._rounds.next_round(self._leader_tasks.table)
+        if kind is not Round.IDLE:
+            self._send_figures(peers, disk, storage)
+        if kind is Round.FULL:
+            self._run_full_round(peers, disk)
+        elif kind is Round.FIGURES and member.raft.is_leader:
+            self._leader_tasks.update_table()
         if member.raft.is_leader:
             self._leader_tasks.send_table(peers)
         member.consensus.proposer.expire()
@@ -116,18 +121,20 @@ class Reporter:
         if member.consensus.migration.is_done:
             member.replication.scrubs.update()
 
-    def _run_full_round(
-        self, peers: Sequence[str], disk: DiskReport, storage: StorageReport
-    ) -> None:
-        member = self.member
+    def _send_figures(self, peers: Sequence[str], disk: DiskReport, storage: StorageReport) -> None:
         raft = self.member.raft
         self._send(peers, messages.Disk.of(disk))
+        self._send(peers, messages.LogEnd(*raft.log_end, *raft.last_applied))
+        if not raft.is_leader and (leader := raft.leader) is not None:
+            raft.send_app(leader, messages.Storage(storage).encode())
+
+    def _run_full_round(self, peers: Sequence[str], disk: DiskReport) -> None:
+        member = self.member
         trusted_clock = member.consensus.trusted_clock
         time = trusted_clock.update()
         clock = self._clock
         running = trusted_clock.running_time()
         self._send(peers, messages.WallClock(clock.wall_ms(), running, clock.is_synchronized()))
-        self._send(peers, messages.LogEnd(*raft.log_end, *raft.last_applied))
         member.consensus.node_tls.report()
         member.consensus.proposer.is_blocked_by_full_disks = (
             member.storage.disk_admission.do_full_disks_block_commits(
@@ -136,7 +143,7 @@ class Reporter:
         )
         member.membership.discovery.announce()
         self._member_list.refresh()
-        self._report_to_leader(storage)
+        self._report_to_leader()
         if member.raft.is_leader and not member.consensus.migration.is_done:
             self._leader_tasks.run_during_migration()
         elif member.raft.is_leader:
@@ -210,8 +217,8 @@ class Reporter:
         member.peers.take_storage(member.node, storage)
         member.consensus.cluster_clock.check_own_clock(self._clock.wall_ms())
 
-    def _report_to_leader(self, storage: StorageReport) -> None:
-        """Send the leader this node's connectivity, space and snapshot download progress."""
+    def _report_to_leader(self) -> None:
+        """Send the leader this node's connectivity and snapshot download progress."""
         member = self.member
         fit = [
             row
@@ -233,7 +240,6 @@ class Reporter:
             member.peers.take_unreached(member.node, unreached)
         elif (leader := member.raft.leader) is not None:
             member.raft.send_app(leader, unreached.encode())
-            member.raft.send_app(leader, messages.Storage(storage).encode())
             if (progress := member.storage.snapshots.progress()) is not None:
                 member.raft.send_app(leader, messages.SnapshotDownload(*progress).encode())
 

@@ -34,7 +34,19 @@ from sos.catalog.schema.codec import (
     encode_members,
     encode_result,
 )
-from sos.catalog.schema.commands import Position, ReportHolders
+from sos.catalog.schema.commands import (
+    AbortUpload,
+    CompleteUpload,
+    CopyObject,
+    CreateUpload,
+    DeleteObject,
+    DeleteObjects,
+    Position,
+    PutObject,
+    RaiseGcWatermark,
+    ReportHolders,
+    UploadPart,
+)
 from sos.catalog.schema.decoded_entry import DecodedEntry, DecodedOperation, decode_operations
 from sos.catalog.schema.model import AccessKeyRecord, FormationRecord, Member, Removal, RequestId
 from sos.catalog.schema.numbering import SkipNumbers
@@ -58,6 +70,12 @@ REMOVALS_KEPT: Final = 1000
 _REQUEST_BYTES: Final = 16
 _ENTRY: Final = struct.Struct(">QQ")
 _TOO_OLD: Final = encode_result(Rejection.TOO_OLD_TO_REMEMBER)
+# The commands of ordinary S3 traffic, which change no setting and start no task.
+_ROUTINE_COMMANDS: Final = frozenset(
+    {PutObject, CopyObject, DeleteObject, DeleteObjects}
+    | {CreateUpload, UploadPart, CompleteUpload, AbortUpload}
+    | {ReportHolders, RaiseGcWatermark, SkipNumbers}
+)
 
 
 class Entry(Protocol):
@@ -100,6 +118,7 @@ class Batch:
         self._transaction_id = transaction.id()
         self._skipped = numbering_of(self._rows).skipped
         self.loss_index = 0  # The last entry that reported the loss of a listed replica.
+        self.control_index = 0  # The last entry with a command that is not routine.
         self.has_member_list = False
         self.held_bytes = 0  # An estimate of how much the commit will write.
 
@@ -230,6 +249,8 @@ class Batch:
             handlers[type(write)](write)
             hit("apply.in_command")
         self._rewrapper.note_writes(decision.writes)
+        if type(command) not in _ROUTINE_COMMANDS:
+            self.control_index = index
         if isinstance(command, ReportHolders) and ReplaceBlob in map(type, decision.writes):
             self.loss_index = index
         elif type(command) is SkipNumbers:
