@@ -58,13 +58,16 @@ _REQUIRED_LAYERS = {
     range(181, 183): [_CLUSTER],
     range(183, 184): [_UNIT, _SIM],
     range(184, 187): [_UNIT],
+    range(187, 194): [_SIM],
+    range(194, 195): [_UNIT],
+    range(195, 198): [_SIM],
 }
 
 each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 
 
 def test_mutants_are_numbered_without_gaps():
-    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 187)]
+    assert [mutant.name for mutant in MUTANTS] == [f"M{number}" for number in range(1, 198)]
 
 
 @each_mutant

@@ -68,7 +68,8 @@ _WRITABLE_TABLES = {
     *("holder_index", "holder_sets", "blobs_by_holders", "encodable", "encodable_blobs"),
     *("age_marks", "feeds", "events", "deliveries", "mirror_leases", "mirror_bodies"),
     *("history_images", "history_log", "history_last_tags", "history_keys", "history_keys_deep"),
-    *("history_marks", "history_trims", "histories", "bucket_snapshots", "bucket_snapshot_order"),
+    *("history_blocks", "history_marks", "history_trims", "histories"),
+    *("bucket_snapshots", "bucket_snapshot_order"),
 }
 _SHOWN_SETTINGS = [setting for setting in BucketSetting if setting is not BucketSetting.CHANGES]
 

@@ -153,7 +153,7 @@ class Workload:
 
 def get(key: AccessKeyId) -> Ask:
     return lambda cases, session: cases.reader.find(
-        session, ObjectRef(key, BUCKET, "k"), with_body=True
+        session, ObjectRef(key, BUCKET, "k"), with_body=True, skips_other_keys=True
     )
 
 

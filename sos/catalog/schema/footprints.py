@@ -3,11 +3,14 @@
 A command without the decorator conflicts with every read, so a new command is safe by default.
 
 The declaration is a promise about every other key of a bucket that is addressed by its own name and
-has no object lock. Applying the command changes neither that key's versions and bytes, nor its
-bucket's settings, nor anything that authorizes a request. The command may change what a GET does
-not show, such as counters, history and feeds. It may add replicas, but must not remove any.
+has no object lock. Applying the command changes neither that key's versions and bytes, nor the
+settings that a GET reads, nor anything that authorizes a request. The command may change what a GET
+does not show, such as counters, history and the change feed.
 
-A property test checks each declaration against this promise.
+The command may list further replicas or fragments, but must not unlist any. Other nodes would
+delete those files while a read that has skipped the command still relies on them.
+
+``tests/property/test_footprints.py`` checks each declaration against this promise.
 """
 
 from collections.abc import Callable, Sequence

@@ -6,6 +6,7 @@ lifecycle rules and feeds, and are rolled back, forked and mirrored in small ste
 
 import json
 from copy import replace
+from itertools import product
 
 from sos.catalog.rules.history.reads import snapshots_of
 from sos.catalog.rules.objects.undo import change_id
@@ -13,6 +14,7 @@ from sos.catalog.rules.replicas.drops import drop_progress
 from sos.catalog.schema import commands as c
 from sos.catalog.schema.buckets.lifecycle import pack_rules
 from sos.catalog.schema.buckets.lifecycle_progress import LifecycleProgress
+from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.feed.changes import EventPosition, RenewFeedLease, SetFeed, TrimFeed
 from sos.catalog.schema.feed.webhooks import RecordDelivery
 from sos.catalog.schema.mirroring import mirrors
@@ -179,10 +181,14 @@ class RandomCommands:
         self._blobs.append(body.blob)
         return body
 
+    def _all_versions(self):
+        """Return the bucket, key and record of each version."""
+        places = product(filter(None, map(self._view.bucket, BUCKETS)), KEYS)
+        return [(*place, record) for place in places for record in self._versions(*place)]
+
     def _some_blobs(self):
         """Return some blobs that have files and belong to a version, and one that may not."""
-        buckets = filter(None, map(self._view.bucket, BUCKETS))
-        records = (one for bucket in buckets for key in KEYS for one in self._versions(bucket, key))
+        records = (record for _, _, record in self._all_versions())
         live = [record.blob for record in records if record.blob and not record.inline]
         return (*self._draw.sample(live, min(len(live), 6)), self._pick(*self._blobs))
 
@@ -235,6 +241,9 @@ class RandomCommands:
 
     @_generates(c.CopyObject, 5)
     def _copy(self):
+        in_parts = [version for version in self._all_versions() if version[-1].part_count]
+        if in_parts and self._draw.random() < 0.4:
+            return self._copy_parts(*self._pick(*in_parts))
         source = self._bucket()
         source_key = self._stored_key(source)
         alias = self._pick(*(one.alias for one in snapshots_of(self._view, source.bucket_id)), None)
@@ -245,6 +254,17 @@ class RandomCommands:
             source_version=self._pick(None, self._version(source, source_key)),
             source_access_epoch=source.access_epoch,
             condition=self._condition(),
+        )
+
+    def _copy_parts(self, source, source_key, record):
+        return replace(
+            samples.copy(source_key, self._key(), source_bucket=source.name),
+            **self._signed(self._bucket()),
+            modified_ms=self._now_ms,
+            source_version=record.version,
+            source_access_epoch=source.access_epoch,
+            checksum=CRC,
+            shared_parts=c.SharedParts(record.manifest, samples.MD5),
         )
 
     @_generates(c.DeleteObject, 3)
@@ -341,10 +361,17 @@ class RandomCommands:
 
     @_generates(c.UploadPart, 9)
     def _part(self):
+        """Upload a part, or copy it from the whole or the end of other keys' bodies."""
+        stored = [extent for *_, record in self._all_versions() for extent in extents_of(record)]
+        sources = self._draw.sample(stored, min(len(stored), self._pick(0, 0, 1, 2)))
+        extents = tuple(
+            self._pick(extent, extent._replace(start=1, crc64=bytes(8))) for extent in sources
+        )
         return c.UploadPart(
             **self._upload(),
             number=self._pick(1, 2, 3),
-            body=self._body(),
+            body=None if extents else self._body(),
+            extents=extents,
             md5=self._fresh().to_bytes(16),
             modified_ms=self._now_ms,
             sent=None,

@@ -50,6 +50,8 @@ FEATURES: Final = {
             unit/raft/test_rules.py crash/test_journal.py::test_every_crash_state_recovers
             sim/test_sim_raft.py::test_no_promise_is_broken_under_faults sim/test_disk_threads.py
             sim/test_nodes.py::test_no_promise_is_broken_by_whole_nodes
+            sim/test_reads_beside_writes.py::test_read_waits_*
+            property/test_footprints.py::test_every_command_with_a_footprint_has_a_generator
             integration/s3/test_s3_cluster.py::test_leader_crash_loses_no_acknowledged_write
         """,
         fault="integration/node/test_kill_loop.py",

@@ -55,6 +55,8 @@ _FREQUENT_READS: Final = "test_frequent_reads_are_never_stale_under_random_fault
 _DEPOSED_LEADER: Final = "test_deposed_leader_does_not_serve_its_old_catalog"
 _BANK_SIMULATION: Final = "test_total_and_replay_survive_failovers_and_restarts"
 _REVOCATIONS: Final = "test_revocations_hold_for_users_sessions_and_uploads_in_progress"
+_UNEQUAL_DISKS: Final = "test_reads_skip_entries_and_stay_linearizable_on_unequal_disks"
+_REPLACED_ENTRIES: Final = "test_read_waits_for_a_write_that_has_replaced_other_entries"
 _ERASURE_MODEL: Final = "test_no_schedule_of_encoding_loses_a_blob"
 _ERASURE_FAULTS: Final = "test_encoded_blobs_survive_a_fault_and_settle"
 _MIRROR_MODEL: Final = "test_every_readable_state_was_the_source_s"
@@ -2037,5 +2039,83 @@ MUTANTS: Final = (
         promises=("P29",),
         edits=[Edit("diff", "bucket.switch.number", "last", uses="changed_keys")],
         tests={"property": [_HISTORY_BLOCKS]},
+    ),
+    # Reads that skip the writes to other keys
+    Mutant(
+        name="M187",
+        bug="The filter of unapplied keys contains no key.",
+        promises=("P8",),
+        edits=[Edit("may_contain", "keys & bits == bits", "False")],
+        tests={"sim": [_UNEQUAL_DISKS]},
+    ),
+    Mutant(
+        name="M188",
+        bug="The filter of an entry has only the last of its keys.",
+        promises=("P8",),
+        edits=[Edit("UnappliedKeys._keys_of", "keys |= filter_of(key)", "keys = filter_of(key)")],
+        tests={"sim": ["test_read_waits_for_each_key_of_a_batch_delete"]},
+    ),
+    Mutant(
+        name="M189",
+        bug="The filter covers only the part of a backlog that the core has examined.",
+        promises=("P8",),
+        edits=[Edit("UnappliedKeys.through", "applied + len(entries) < index", "not entries")],
+        tests={"sim": ["test_read_waits_for_its_key_at_the_end_of_a_long_backlog"]},
+    ),
+    Mutant(
+        name="M190",
+        bug="The filter keeps the keys of entries that another leader has replaced.",
+        promises=("P8",),
+        edits=[delete("UnappliedKeys._drop_outdated", "entries.clear()")],
+        tests={"sim": [_REPLACED_ENTRIES]},
+    ),
+    Mutant(
+        name="M191",
+        bug="A gateway uses the filter of a log that ends before the leader's index.",
+        promises=("P8",),
+        edits=[Edit("_skippable_keys", "own.last_index >= leader.log_index", "True")],
+        tests={"sim": ["test_read_waits_for_a_write_that_the_local_log_lacks"]},
+    ),
+    Mutant(
+        name="M192",
+        bug="A core takes any entries up to the read index for the committed ones.",
+        promises=("P8",),
+        edits=[Edit("RaftNode.logged_commit_index", "max(...)", "self._log.last_index")],
+        tests={"sim": [_REPLACED_ENTRIES]},
+    ),
+    Mutant(
+        name="M193",
+        bug="A command without a footprint conflicts with no read.",
+        promises=("P8",),
+        edits=[Edit("UnappliedKeys._keys_of", "changed_keys(operation.command)", "ORIGINAL or ()")],
+        tests={"sim": [_UNEQUAL_DISKS]},
+    ),
+    Mutant(
+        name="M194",
+        bug="The footprint of a move lacks its source.",
+        promises=("P8",),
+        edits=[Edit("_written_pairs", "written_keys(operation)", "(operation.key,)")],
+        tests={"property": ["test_no_command_changes_an_answer_outside_its_footprint"]},
+    ),
+    Mutant(
+        name="M195",
+        bug="A read of a snapshot skips the writes to its bucket.",
+        promises=("P8",),
+        edits=[Edit("CatalogClient._may_skip_entries", "record.switch is None", "True")],
+        tests={"sim": ["test_read_of_a_snapshot_waits_for_every_write"]},
+    ),
+    Mutant(
+        name="M196",
+        bug="A read skips entries although its bucket has object lock.",
+        promises=("P8",),
+        edits=[Edit("CatalogClient._may_skip_entries", "has_lock(record)", "False")],
+        tests={"sim": ["test_read_in_a_bucket_with_object_lock_waits_for_every_write"]},
+    ),
+    Mutant(
+        name="M197",
+        bug="The retry of a GET skips entries, and so can miss a new replica.",
+        promises=("P8",),
+        edits=[Edit("ObjectReadHandlers._find", "not is_retry", "True")],
+        tests={"sim": ["test_get_that_finds_no_replica_waits_before_it_reports_a_loss"]},
     ),
 )

@@ -3,9 +3,11 @@
 This finds a stale barrier even if the key that the client reads has not changed.
 """
 
+import heapq
 import random
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
@@ -42,16 +44,23 @@ class _WorldCounter(Counter):
 def checking_barriers(cluster: Cluster) -> Iterator[None]:
     """P8: a barrier covers every entry that any node had applied when the read began.
 
+    A read of one key may skip the entries that do not change it, but its read index covers them.
     Gateways that start within this context count the events of ``_COUNTED``.
     """
     new_counter = Metrics.counter
     barrier, watch = QuorumReads.barrier, cluster.watch
+    skipped = _WorldCounter("read_skipped_writes", cluster)
 
     async def checked(self: QuorumReads, key: tuple[str, str] | None = None) -> Barrier:
         needed = watch.changed_index
+        needed_by_key = watch.changed_index_of(key)
         passed = await barrier(self, key)
         if max(passed.index, passed.read_index) < needed:
             watch.fail("P8", f"a barrier passed at {passed.index}, after {needed} was committed")
+        elif passed.index < needed_by_key:
+            watch.fail("P8", f"a read of {key} at {passed.index} skipped entry {needed_by_key}")
+        elif passed.index < needed:
+            skipped.add()
         return passed
 
     def counter(self: Metrics, name: str, help_text: str, *labels: str) -> Counter:
@@ -70,19 +79,28 @@ def _has_fault(cluster: Cluster) -> bool:
     return is_down or is_paused or bool(cluster.streams.cut)
 
 
-async def pass_barrier(cases: Services) -> None:
-    """Run a linearizable read that looks at nothing."""
-    await cases.sessions.internal().read(lambda view: None)
+async def pass_barrier(cases: Services, key: tuple[str, str] | None = None) -> None:
+    """Run a linearizable read that looks at nothing, but waits as a GET of ``key`` does."""
+    await cases.sessions.internal().read(lambda view: None, key)
 
 
 def read_often(cluster: Cluster, seed: int, *, every_s: float, for_s: float) -> None:
-    """Start a read on a random gateway at random times, whether or not earlier reads have ended."""
+    """Start a read on a random gateway at random times, whether or not earlier reads have ended.
+
+    Half of the reads are of one key, often one that was just written.
+    """
     draw, world = random.Random(f"{seed}/readers"), cluster.world
     end = world.now + for_s
 
+    def draw_key() -> tuple[str, str] | None:
+        indexes = cluster.watch.key_indexes
+        if not indexes or draw.random() < 0.5:
+            return None
+        return draw.choice(heapq.nlargest(draw.choice([2, 20]), indexes, key=indexes.get))
+
     def read() -> None:
         if gateways := cluster.serving():
-            cluster.call(pass_barrier, draw.choice(gateways))
+            cluster.call(partial(pass_barrier, key=draw_key()), draw.choice(gateways))
         if world.now < end:
             world.at(draw.expovariate(1 / every_s), read)
 

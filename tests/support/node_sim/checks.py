@@ -15,6 +15,7 @@ from sos.catalog.schema.commands import (
     ReportHolders,
     UploadPart,
 )
+from sos.catalog.schema.footprints import changed_keys
 from sos.catalog.schema.keys import first_index_of
 from sos.catalog.schema.model import BlobBody, BlobId
 from sos.catalog.schema.replicas.drop_tables import DROPPED
@@ -51,6 +52,9 @@ class Watch:
         # Majorities are checked only while no disk is lost and no member leaves.
         self.is_static = True
         self.changed_index = 0  # The last committed entry that is not a no-op.
+        # The last committed entry that names each key, and the last that may change any key.
+        self.key_indexes: dict[tuple[str, str], int] = {}
+        self._all_keys_index = 0
         self._world = world
         self._committed: dict[int, tuple[int, int]] = {}  # index -> (term, checksum)
         self._chains: dict[int, bytes] = {}
@@ -64,6 +68,12 @@ class Watch:
     def elections_without_winner(self) -> int:
         """Count the terms that had a candidate but no leader."""
         return len({term for _, term in self._votes} - self._leaders.keys())
+
+    def changed_index_of(self, key: tuple[str, str] | None) -> int:
+        """Return the last committed entry that a read of ``key``, or of anything, must see."""
+        if key is None:
+            return self.changed_index
+        return max(self.key_indexes.get(key, 0), self._all_keys_index)
 
     def fail(self, promise: str, what: str) -> None:
         self._world.note(f"{promise}: {what}")
@@ -127,9 +137,9 @@ class Watch:
         majority = len(self.machines) // 2 + 1
         self._check_durable(entry, majority)
         if not isinstance(entry, LogEntry) or entry.kind is not EntryKind.OPERATIONS:
-            self._world.count(
-                "list_changed", isinstance(entry, LogEntry) and entry.kind is EntryKind.MEMBERS
-            )
+            if isinstance(entry, LogEntry) and entry.kind is EntryKind.MEMBERS:
+                self._world.count("list_changed")
+                self._all_keys_index = entry.index
             return
         assert results is not None
         for operation, result in zip(decode_entry(entry.payload), results, strict=True):
@@ -142,6 +152,7 @@ class Watch:
             if isinstance(decode_result(result), Rejection):
                 continue
             command = decode_command(operation.command)
+            self._note_keys(command, entry.index)
             body = blob_of(command)
             if body is not None:
                 self._check_blob(body, majority, entry.index)
@@ -153,6 +164,12 @@ class Watch:
                 self._gc_watermark = max(
                     self._gc_watermark, min(command.watermark_index, entry.index)
                 )
+
+    def _note_keys(self, command: Command, index: int) -> None:
+        if (changed := changed_keys(command)) is None:
+            self._all_keys_index = index
+        else:
+            self.key_indexes.update(dict.fromkeys(changed, index))
 
     def _check_durable(self, entry: Entry, majority: int) -> None:
         holders = [one for one in self.machines.values() if _has_entry(one, entry)]

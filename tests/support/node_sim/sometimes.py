@@ -22,6 +22,7 @@ EXPECTED: Final[tuple[str, ...]] = (
     "quorum_read",
     "quorum_read_during_fault",
     "quorum_catch_up",
+    "read_skipped_writes",
     "encrypted_write",
     "refused_NoMajority",
     "lost_elections",

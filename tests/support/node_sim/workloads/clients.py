@@ -434,7 +434,9 @@ class Clients:
         lost_index = -1
         for _ in range(_READ_ATTEMPTS):
             session = cases.sessions.internal()
-            found = await cases.reader.find(session, target, with_body=True)
+            found = await cases.reader.find(
+                session, target, with_body=True, skips_other_keys=lost_index < 0
+            )
             position = (session.served_index, 0)
             if found is Rejection.NO_SUCH_KEY:
                 return replace(op, position=position)

@@ -6,6 +6,7 @@ lacked access at some moment between its start and its end.
 
 import asyncio
 from functools import partial
+from itertools import cycle
 from random import Random
 from typing import Final
 
@@ -26,7 +27,6 @@ from tests.support.node_sim.workloads.clients import HEADERS, Body, body_of
 from tests.support.s3.requests import HOST, find_operation, find_target, make_head
 
 TEAM: Final = "team"
-_PATH: Final = f"/{TEAM}/key"
 _STEP_S: Final = 0.3  # The mean time between changes, and the mean duration of a slow upload.
 _PAUSE_S: Final = 0.08
 _DENIALS: Final = (NotAllowed, InvalidAccessKeyId, InvalidToken, SignatureDoesNotMatch)
@@ -75,6 +75,7 @@ class Users:
         self._world = world = cluster.world
         self._draw = Random(f"{world.seed}/users")
         self._administrator = Administrator(world)
+        self._read_keys = cycle(("key", "unwritten"))
         self._authenticators = {}  # by gateway
         repeat(clients, world, self._draw, self._administer, _STEP_S / clients.slowdown)
         for request in (self._get, self._put, self._put_part):
@@ -121,8 +122,9 @@ class Users:
         if outcome == "denied" and first in grant.steps and request != self._get:
             self._world.count("upload_revoked")
 
-    async def _begin(self, cases, grant, method):
+    async def _begin(self, cases, grant, method, key="key"):
         """Sign and authenticate a request, and return its session and its object."""
+        path = f"/{TEAM}/{key}"
         gateway = self._gateway(cases)
         clock, settings, client = gateway.machine.clock, S3Settings(), FakeClient()
         if gateway not in self._authenticators:
@@ -137,18 +139,18 @@ class Users:
             grant.credentials,
             method=method,
             host=HOST,
-            path=_PATH,
+            path=path,
             headers={},
             now_ms=clock.wall_ms(),
         )
         del headers["host"]
         headers["content-length"] = "0"
-        head = make_head(method, _PATH, headers)
-        _, caller = await authenticator.authenticate(head, find_target(method, _PATH, headers))
+        head = make_head(method, path, headers)
+        _, caller = await authenticator.authenticate(head, find_target(method, path, headers))
         shared = SharedState(client, clock, RulesCache(), authenticator.callers)
-        operation = find_operation(method, _PATH, headers)
+        operation = find_operation(method, path, headers)
         authorization = RequestAuthorization(shared, caller, operation, head, client, "REST-HEADER")
-        return cases.sessions.for_request(authorization), ObjectRef(caller.service_id, TEAM, "key")
+        return cases.sessions.for_request(authorization), ObjectRef(caller.service_id, TEAM, key)
 
     def _body(self):
         data = body_of(self._recorder.number(), self._draw.choice([100, 17_000]))
@@ -156,8 +158,10 @@ class Users:
         return _LateBody(data, delay_s, self._administrator)
 
     async def _get(self, cases, grant):
+        """Every other read is of a key that nobody writes, so only a change of access delays it."""
         step = self._administrator.acknowledged
-        found = await cases.reader.find(*await self._begin(cases, grant, "GET"), with_body=False)
+        request = await self._begin(cases, grant, "GET", next(self._read_keys))
+        found = await cases.reader.find(*request, with_body=False, skips_other_keys=True)
         if found is not Rejection.NO_SUCH_KEY:
             _accepted(found)
         return step
