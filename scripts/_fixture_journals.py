@@ -39,7 +39,8 @@ _REPLAY = """
 store = CatalogStore.create(Path(sys.argv[1]), decode_formation(bytes.fromhex(input())))
 for index, line in enumerate(sys.stdin, 2):
     term, _, payload = line.partition(" ")
-    store.apply([SimpleNamespace(index=index, term=int(term), payload=bytes.fromhex(payload))])
+    data = bytes.fromhex(payload)
+    store.apply([SimpleNamespace(index=index, term=int(term), payload=data, decoded=None)])
     with store.view() as view:
         print(view.state().chain.hex(), view.state().record_sum)
 """

@@ -6,7 +6,6 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
-from types import SimpleNamespace
 
 from benchmarks.fill_drives import change_drives
 from sos.base.timing.clock import SystemIds
@@ -18,6 +17,7 @@ from sos.catalog.schema import codec, commands, model
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.catalog_store import CatalogStore
 from sos.service.replicas.plan import Conditions, Planner
+from tests.support.samples.catalog import Entry
 
 
 def fill_parts(drives: Sequence[Path], bucket: str, key: str, count: int, size_bytes: int) -> None:
@@ -82,9 +82,7 @@ class _Uploader:
             request_id=os.urandom(16), first_index=self.index, command=codec.encode_command(command)
         )
         self.index += 1
-        entry = SimpleNamespace(
-            index=self.index, term=self._term, payload=codec.encode_entry([operation])
-        )
+        entry = Entry(index=self.index, term=self._term, payload=codec.encode_entry([operation]))
         result = codec.decode_result(self._catalog.apply([entry], hold=True)[0][0])
         assert not isinstance(result, Rejection), result
         return result

@@ -2,7 +2,6 @@
 
 import json
 from contextlib import closing
-from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +11,7 @@ from sos.catalog.schema.mirroring.mirrors import EndMirror
 from sos.catalog.schema.security.identities import ChangeIdentities
 from sos.catalog.store.catalog_store import CatalogStore
 from tests.support.release.fixtures import LEVELS, Fixture
+from tests.support.samples.catalog import Entry
 
 
 @pytest.fixture(scope="module", params=LEVELS)
@@ -40,7 +40,7 @@ def test_released_log_gives_the_released_digests(tmp_path, released, name):
     assert journal["entries"]
     with closing(CatalogStore.create(tmp_path / "catalog", formation)) as store:
         for index, (term, payload, *digests) in enumerate(journal["entries"], 2):
-            store.apply([SimpleNamespace(index=index, term=term, payload=bytes.fromhex(payload))])
+            store.apply([Entry(index=index, term=term, payload=bytes.fromhex(payload))])
             with store.view() as view:
                 state = view.state()
             assert [state.chain.hex()[:8], state.record_sum % 2**32] == digests, index
