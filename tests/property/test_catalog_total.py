@@ -73,6 +73,7 @@ from sos.catalog.schema.commands import (
     SetKeyLimits,
     SetLifecycleProgress,
     SetVersioning,
+    SharedParts,
     UploadPart,
     WholeContent,
 )
@@ -105,6 +106,7 @@ from sos.catalog.schema.model import (
     CopySourceCondition,
     Encryption,
     EncryptionMode,
+    Extent,
     Fragment,
     InlineBody,
     LockMode,
@@ -241,6 +243,7 @@ bodies = st.one_of(
     ),
     encoded_bodies(),
 )
+extents = st.builds(Extent, blobs, st.booleans(), numbers, numbers, numbers, st.binary(max_size=9))
 etag_lists = st.none() | st.lists(st.sampled_from(["*", "", "e"]), max_size=2).map(tuple)
 seconds = st.none() | st.sampled_from([-(1 << 62), 0, 1 << 62])
 
@@ -288,6 +291,7 @@ second_level: st.SearchStrategy[Command] = st.one_of(
         modified_ms=numbers,
         sent=st.none() | checksums | good_checksums,
         whole=st.none() | checksums | good_checksums,
+        extents=st.just(()) | st.lists(extents, max_size=3).map(tuple),
     ),
     st.builds(
         CompleteUpload,
@@ -373,6 +377,7 @@ second_level: st.SearchStrategy[Command] = st.one_of(
         source_version=versions,
         tags=st.none() | tags,
         new=st.none() | st.builds(NewBytes, body=bodies, md5=st.just(b"1" * 16)),
+        shared_parts=st.none() | st.builds(SharedParts, uploads, st.just(b"1" * 16)),
     ),
     st.builds(
         CreateAccessKey,

@@ -110,8 +110,8 @@ def test_store_that_uploads_have_filled_is_degraded_until_space_is_freed(node):
     client = s3_client(node)
     part = {"Bucket": BUCKET, "Key": "copy"}
     part |= {"UploadId": client.create_multipart_upload(**part)["UploadId"], "PartNumber": 1}
-    with pytest.raises(ClientError, match="does not fit"):
-        client.upload_part_copy(**part, CopySource=f"{BUCKET}/fill-0")
+    client.upload_part_copy(**part, CopySource=f"{BUCKET}/fill-0")  # It shares the source's blob.
+    client.abort_multipart_upload(Bucket=BUCKET, Key="copy", UploadId=part["UploadId"])
     assert put(node, "smaller", content("smaller", MIB // 4)) == 200
     doctor = run(node, "doctor")
     assert doctor.exit_code == 1

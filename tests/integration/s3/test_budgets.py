@@ -60,8 +60,8 @@ class Store:
             headers |= ENCRYPTED
         if kind in ("part", "part copy"):
             options["query"] = [("partNumber", "1"), ("uploadId", self.upload_id)]
-        if kind == "part copy":
-            headers["x-amz-copy-source-range"] = f"bytes=1-{len(LARGE) - 1}"
+        if kind == "part copy":  # Half of the source's blob would be shared too.
+            headers["x-amz-copy-source-range"] = f"bytes=1-{len(LARGE) // 2 - 1}"
         if kind == "chunked":
             options["mode"] = Mode.CHUNKED
         return client.build(
