@@ -2011,7 +2011,7 @@ MUTANTS: Final = (
     Mutant(
         name="M183",
         bug="A copied part shares a blob that has lost its last reference.",
-        promises=("P13",),
+        promises=("P13", "P19"),  # The simulation reports the failed assertion in apply as P19.
         edits=[Edit("_may_take_extents", "is_referenced(view, extent)", "True")],
         tests={
             "unit": ["test_body_without_references_is_not_shared"],

@@ -8,10 +8,17 @@ from sos.base.features import LEVEL_SAFE_DEFAULTS
 from sos.base.limits import COMMAND_BYTES_MAX, PART_BYTES_MIN, PART_EXTENTS_MAX, PARTS_RELEASED_MAX
 from sos.base.packing import unpack
 from sos.catalog.integrity.repair import repair_catalog
+from sos.catalog.rules import decide
 from sos.catalog.rules.history.lost_objects import Losses
 from sos.catalog.schema import keys
 from sos.catalog.schema.codec import decode_command, encode_command
-from sos.catalog.schema.commands import RaiseGcWatermark, RaiseLevel, ReportHolders, SharedParts
+from sos.catalog.schema.commands import (
+    Position,
+    RaiseGcWatermark,
+    RaiseLevel,
+    ReportHolders,
+    SharedParts,
+)
 from sos.catalog.schema.extents import extents_of, overlaps
 from sos.catalog.schema.model import Stored, UploadId
 from sos.catalog.schema.results import Rejection
@@ -90,9 +97,11 @@ def test_body_without_references_is_not_shared(catalog, key, body):
     catalog.do(delete(key))
     before = counts(catalog)
 
-    result = catalog.do(shared_part(upload, 1, extent_of(A), extent_of(body)))
+    command = shared_part(upload, 1, extent_of(A), extent_of(body))
+    with catalog.store.view() as view:
+        decision = decide(view, command, Position(index=view.applied_index + 1, ordinal=0))
 
-    assert result is Rejection.SOURCE_CHANGED
+    assert decision.result is catalog.do(command) is Rejection.SOURCE_CHANGED
     assert counts(catalog) == before
 
 
