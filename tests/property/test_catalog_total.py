@@ -810,7 +810,7 @@ history_commands = st.one_of(
                 max_size=2,
             ).map(tuple),
             wrong_dates=st.lists(
-                st.builds(WrongDates, numbers, numbers, numbers, numbers), max_size=2
+                st.builds(WrongDates, numbers, numbers, numbers, numbers, numbers), max_size=2
             ).map(tuple),
         ),
         if_revision=st.sampled_from([None, 0]),
