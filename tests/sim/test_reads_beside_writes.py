@@ -200,6 +200,23 @@ def test_read_waits_only_for_writes_to_its_own_key(tls, slow_role):
         assert site.read_after_waiting("GET", "/data/written") == (200, b"new")
 
 
+def test_settings_that_a_read_needs_wait_only_for_their_own_change(site):
+    origin = {"origin": "https://app.example"}
+    owner = {"x-amz-expected-bucket-owner": site.slow.member.record.owner_id}
+    preflight = origin | {"access-control-request-method": "GET"}
+    rule = "<CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod></CORSRule>"
+    cors = f"<CORSConfiguration>{rule}</CORSConfiguration>".encode()
+    site.hang()
+    site.write("PUT", "/data/written", body=b"new")
+
+    assert site.read_promptly("GET", "/data/other", headers=origin) == (200, b"old")
+    assert site.read_promptly("GET", "/data/other", headers=owner) == (200, b"old")
+    assert site.read_promptly("GET", "/data//other") == (404, b"")
+    assert site.read_promptly("OPTIONS", "/data/other", headers=preflight) == (403, b"")
+    site.write("PUT", "/data", query=[("cors", "")], body=cors)
+    assert site.read_after_waiting("OPTIONS", "/data/other", headers=preflight) == (200, b"")
+
+
 def test_read_waits_for_each_key_of_a_batch_delete(site):
     objects = "".join(f"<Object><Key>{key}</Key></Object>" for key in ("a", "written", "z"))
     body = f"<Delete>{objects}</Delete>".encode()
