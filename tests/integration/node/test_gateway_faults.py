@@ -131,7 +131,7 @@ def test_conditional_put_applies_once_wherever_the_link_breaks(cluster: Cluster)
     """P4, P8: a conditional PUT that was evaluated twice would see its own ETag and fail."""
     (node,) = cluster.nodes
     kinds = (m.Propose, m.Results, m.CatchUp, m.CatchUpEnded)
-    fallback = (m.BarrierRequest, m.BarrierPassed)  # These follow a lost catch-up.
+    fallback = (m.BarrierRequest, m.KeyBarrierPassed)  # These follow a lost catch-up.
     # These messages are sent on the reconnection after a break.
     handshake = (m.Hello, m.State, m.Serving)
     shares = (0.0, 0.5, 1.0)
