@@ -200,7 +200,9 @@ def _add_blobs(home: Path, numbers: range) -> None:
     (path,) = (home / "catalog").glob("**/data.mdb")
     with closing(open_writer(path.parent, expected_bytes=1 << 30)) as environment:
         transaction = begin(environment, write=True)
-        rows = RowWriter(transaction, View(transaction, 0).state())
+        state = View(transaction, 0).state()
+        state.blob_count += len(numbers)
+        rows = RowWriter(transaction, state)
         for number in numbers:
             if (number - numbers.start) % _LINKS_MAX == 0:
                 (original := home / f"file-{number}").touch()
