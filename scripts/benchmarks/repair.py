@@ -209,6 +209,5 @@ def _add_blobs(home: Path, numbers: range) -> None:
             blob = BlobId((number + 1).to_bytes(15) + bytes([number // 128 % 256]))
             rows.add(keys.blob_key(blob), body)
             os.link(original, blob_path(f"{home}/blobs", blob))
-        rows.state.blob_count += len(numbers)
         rows.finish()
         transaction.commit()

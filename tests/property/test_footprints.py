@@ -234,7 +234,7 @@ def test_every_command_with_a_footprint_has_a_generator():
 
 
 def test_no_command_changes_an_answer_outside_its_footprint(tmp_path):
-    """The seeds are fixed, because each command and each later field must take effect in them."""
+    """P8. The seeds are fixed, because each command and later field must take effect in them."""
     checked = _check_catalogs(tmp_path, range(_CATALOGS))
 
     later_fields = [(cls, name) for cls in FOOTPRINTS for name in field_levels(cls)]

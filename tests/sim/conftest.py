@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+from sos.base.limits import GIB
 from tests.support.crash.calls import PATHS, Run
 from tests.support.node_sim.cluster import Cluster
 from tests.support.node_sim.schedule import capturing_logs
@@ -44,3 +45,10 @@ def free_bytes(run: Run, monkeypatch: pytest.MonkeyPatch) -> dict[str, int]:
 
     monkeypatch.setattr(os, "statvfs", reported)
     return free
+
+
+@pytest.fixture
+def idle(run: Run, free_bytes: dict[str, int]) -> Run:
+    free_bytes.update(dict.fromkeys(run.cluster.machines, 20 * GIB))
+    run.cluster.world.run_for(8.0)
+    return run

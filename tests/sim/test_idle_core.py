@@ -1,37 +1,24 @@
 """An idle core does little, and still reacts promptly."""
 
 from collections import Counter
-from copy import replace
 
 import pytest
 
-from sos.base.limits import ELECTION_S_MIN, GIB, ORPHAN_AGE_S_MIN
-from sos.config.model import Config
+from sos.base.limits import ELECTION_S_MIN
 from sos.node.core.leader_tasks import LeaderTasks
 from sos.raft.transport.connection import NodeConnection
 from tests.support.crash.calls import Run
 from tests.support.node_sim.cluster import Cluster
+from tests.support.node_sim.default_gc import ClusterWithDefaultGc
 from tests.support.node_sim.loop import SimLoop
 from tests.support.node_sim.status import status
 
 IDLE_S = 20
 
 
-class ClusterWithDefaultGc(Cluster):
-    def configured(self, config: Config) -> Config:
-        return replace(config, test=replace(config.test, orphan_age_s=ORPHAN_AGE_S_MIN))
-
-
 @pytest.fixture
 def cluster_type() -> type[Cluster]:
     return ClusterWithDefaultGc
-
-
-@pytest.fixture
-def idle(run: Run, free_bytes: dict[str, int]) -> Run:
-    free_bytes.update(dict.fromkeys(run.cluster.machines, 20 * GIB))
-    run.cluster.world.run_for(8.0)
-    return run
 
 
 def test_idle_cores_seldom_wake_and_send_little(idle: Run, monkeypatch: pytest.MonkeyPatch) -> None:

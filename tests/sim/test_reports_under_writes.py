@@ -5,7 +5,7 @@ import pytest
 from sos.catalog.schema.replicas.erasure import SetErasureAge
 from sos.cluster.peers.state import REPORT_S
 from sos.node.core.leader_tasks import LeaderTasks
-from tests.sim.test_idle_core import cluster_type, idle  # noqa: F401 - fixtures
+from tests.support.node_sim.default_gc import ClusterWithDefaultGc
 from tests.support.node_sim.status import status
 
 _INLINE_BYTES = 300
@@ -20,10 +20,14 @@ def write_for(run, seconds):
 
 
 @pytest.fixture
-def busy(request):
-    run = request.getfixturevalue("idle")
-    write_for(run, 4.0)
-    return run
+def cluster_type():
+    return ClusterWithDefaultGc
+
+
+@pytest.fixture
+def busy(idle):
+    write_for(idle, 4.0)
+    return idle
 
 
 def test_writes_alone_make_few_rounds_full(busy, monkeypatch):
