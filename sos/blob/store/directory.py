@@ -37,7 +37,7 @@ from sos.blob.store.layout import (
 )
 from sos.blob.store.partial import PartialDownloads
 from sos.blob.store.quarantine import Quarantine, QuarantinedFile
-from sos.blob.store.reader import BlobFile, DamagedInode, OpenedFile, UncachedReads, open_replica
+from sos.blob.store.reader import BlobFile, DamagedInode, OpenedFile, open_replica
 from sos.blob.store.writer import BlobSink, Spool, StoredBlob, write_error
 from sos.catalog.schema.model import BlobId
 from sos.host.storage.disk import SystemDisk, free_bytes, subtract_uncommitted
@@ -72,8 +72,6 @@ class BlobDirectory:
         self._cached = cached_reader_for(directory) if isinstance(self._disk, SystemDisk) else None
         # The directory from which the gateways of other drives may read cached files, or "".
         self.cached_path: Final = directory if self._cached else ""
-        # Other file systems, such as NFS, depend on the kernel's read-ahead.
-        self._uncached = UncachedReads() if self._cached else None
         self._ids = ids or SystemIds()
         self._reserve_bytes = reserve_bytes
         self._volume = volume_of(directory) if isinstance(self._disk, SystemDisk) else Volume()
@@ -179,7 +177,9 @@ class BlobDirectory:
         opened = await _await_opened(
             self._threads.submit(self._open, blob_id, from_disk=from_disk, is_direct=is_direct)
         )
-        file = BlobFile(opened, self._threads, blob_id, self._uncached)
+        # A file system without cached reads, such as NFS, depends on the kernel's read-ahead.
+        may_bypass = self._cached is not None and not is_direct
+        file = BlobFile(opened, self._threads, blob_id, may_bypass=may_bypass)
         wrong_size = size_bytes is not None and file.size_bytes != size_bytes
         wrong_crc = crc64 is not None and file.crc64 != crc64
         if wrong_size or wrong_crc:

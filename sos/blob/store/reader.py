@@ -1,7 +1,6 @@
 """Reads blob files. No byte is returned before the checksum of its block is verified."""
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from typing import Final
@@ -32,7 +31,6 @@ from sos.host.storage.io_errors import has_damaged_inode, is_disk_fault
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
 _TAIL_BYTES: Final = 8 * KIB  # The first read covers the table and footer of a blob of up to 1 GiB.
 _LONG_READ_BLOCKS: Final = 4
-_LONG_READS_MAX: Final = 4096  # Together, this many long reads exceed most page caches.
 
 
 class Unreadable(Unavailable):
@@ -161,15 +159,18 @@ class OpenedFile:
         check_block(data, self._table, index, self._blob_id)
         return data.toreadonly()
 
-    def is_uncached(self, index: int) -> bool:
-        """Return whether block ``index`` is known to need the disk. This call never waits."""
-        count = block_size(self.layout.size_bytes, index)
-        file = self._file
-        return isinstance(file, SystemFile) and file.lacks_pages(count, index * BLOCK_BYTES)
+    def is_unread(self, index: int) -> bool:
+        """Return whether the cache is known to lack the start of a block. This never waits."""
+        return isinstance(self._file, SystemFile) and self._file.lacks_pages(1, index * BLOCK_BYTES)
 
-    def bypass_cache(self) -> None:
-        """Read further blocks as if the file had been opened with ``is_direct``."""
+    def start_direct(self, index: int) -> memoryview:
+        """Like ``read_block``, but this read and all later ones bypass the page cache.
+
+        Only the start of the block is cached, so that ``is_unread`` is False in every process.
+        """
+        self.read_unverified(index * BLOCK_BYTES, 1)
         self._is_direct = True
+        return self.read_block(index)
 
     def verify_all(self) -> None:
         """Verify every block and the checksum of the whole body. Raises: Corruption."""
@@ -206,33 +207,13 @@ def open_replica(
         raise DamagedInode(str(error)) from error
 
 
-class UncachedReads:
-    """The recent long reads of one disk that missed the page cache.
-
-    Most large objects are read only once, as by a download or a backup. Caching them costs more CPU
-    than the rest of the read, and evicts the catalog. So only a repeated read fills the cache.
-    """
-
-    def __init__(self) -> None:
-        self._starts: OrderedDict[tuple[BlobId, int], None] = OrderedDict()
-
-    def add(self, blob_id: BlobId, first: int) -> bool:
-        """Record a read that starts at block ``first``, and return whether it is new."""
-        if (blob_id, first) in self._starts:
-            return False
-        self._starts[blob_id, first] = None
-        if len(self._starts) > _LONG_READS_MAX:
-            self._starts.popitem(last=False)
-        return True
-
-
 class BlobFile:
     """An open replica, which stays readable after ``drop``. Close it, or use ``async with``."""
 
     __slots__ = (
+        "_may_bypass",
         "_opened",
         "_threads",
-        "_uncached",
         "blob_id",
         "block_count",
         "crc64",
@@ -244,10 +225,11 @@ class BlobFile:
         opened: OpenedFile,
         threads: DiskThreads,
         blob_id: BlobId,
-        uncached: UncachedReads | None = None,
+        *,
+        may_bypass: bool = False,
     ) -> None:
-        """Without ``uncached``, every read fills the page cache."""
-        self._uncached = uncached
+        """Without ``may_bypass``, every read fills the page cache."""
+        self._may_bypass = may_bypass
         self._opened = opened
         self._threads = threads
         self.blob_id = blob_id
@@ -276,27 +258,26 @@ class BlobFile:
         Blocks in the page cache are read on the event loop, which costs less than the handoff to a
         thread. Threads take over at the first block that needs the disk. Their read-ahead starts
         with their second block, because many callers use only the first.
+
+        Most large objects are read only once. Caching them would cost more CPU than the rest of the
+        read, and would evict the catalog. So a long read fills the cache only if it is repeated.
         """
         if first >= stop:
             return
         if self._opened.only_block is not None:
             yield self._opened.only_block
             return
-        if (
-            self._uncached is not None
-            and stop - first >= _LONG_READ_BLOCKS
-            and self._opened.is_uncached(first)
-            and self._uncached.add(self.blob_id, first)
-        ):
-            self._opened.bypass_cache()
-        while (block := self._read_cached(first)) is not None:
-            yield block
-            del block  # The next read can reuse the buffer while it is in the processor's cache.
-            first += 1
-            if first == stop:
-                return
-            await asyncio.sleep(0)  # A fast client must not keep other requests waiting.
-        yield await self.start_read(first)
+        if self._may_bypass and stop - first >= _LONG_READ_BLOCKS and self._opened.is_unread(first):
+            yield await self._threads.submit(self._opened.start_direct, first)
+        else:
+            while (block := self._read_cached(first)) is not None:
+                yield block
+                del block  # The next read can reuse the buffer while it is in the CPU's cache.
+                first += 1
+                if first == stop:
+                    return
+                await asyncio.sleep(0)  # A fast client must not keep other requests waiting.
+            yield await self.start_read(first)
         if first + 1 == stop:
             return
         ahead = self.start_read(first + 1)

@@ -123,7 +123,7 @@ def test_only_a_repeated_long_read_fills_the_page_cache(bed: Bed) -> None:
             pytest.skip("this host does not report what it has cached")
 
         assert bed.run(bed.get(blob(1))) == data
-        assert all(file.lacks_pages(1, index * MIB) for index in range(5))
+        assert all(file.lacks_pages(1, index * MIB) for index in range(1, 5))
 
         assert bed.run(bed.get(blob(1))) == data
         assert not file.lacks_pages(len(data), 0)
