@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from sos.catalog.store.reading.past_rows import TURN_KEYS
 from tests.support.cluster.backups import unstarted_node
 from tests.support.cluster.nodes import REPOSITORY, Cluster
 from tests.support.cluster.objects import blob_file, blobs_on_disk, content, until
@@ -72,6 +73,23 @@ def test_snapshot_of_a_versioned_bucket_gives_one_version_of_each_object(site):
     assert [row["Key"] for row in listing["Versions"]] == ["changed", "kept"]
     assert "DeleteMarkers" not in listing
     assert state_of(site.s3, "flat") == state_of(site.s3, "versions--one-s3alias")
+
+
+def test_snapshot_is_restored_after_many_of_its_keys_have_changed(site, tmp_path):
+    s3 = site.s3
+    s3.create_bucket(Bucket="many")
+    keys = [f"{number:03}" for number in range(2 * TURN_KEYS)]
+    for key in keys:
+        s3.put_object(Bucket="many", Key=key, Body=b"old")
+    past = state_of(s3, take_snapshot(site.node, "many", "one"))
+    s3.delete_objects(Bucket="many", Delete={"Objects": [{"Key": key} for key in keys]})
+    for key in (keys[-1], "added"):
+        s3.put_object(Bucket="many", Key=key, Body=b"new")
+    back_up(site.node, tmp_path / "backup")
+
+    where = ("--bucket", "many", "--snapshot", "one", "--into", "many-past")
+    sos_json("restore", tmp_path / "backup", *where, *admin_of(site.node))
+    assert state_of(s3, "many-past") == past
 
 
 def test_bucket_restore_says_that_it_leaves_the_snapshots_out(site):

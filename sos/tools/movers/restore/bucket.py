@@ -23,7 +23,9 @@ from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import ROOT_ACCOUNT, BlobId, BucketRecord, BucketSetting, ObjectRecord
 from sos.catalog.schema.snapshots.history_tables import (
     IMAGE_KEYS,
+    IMAGE_LOG,
     IMAGES,
+    LOG_BLOCKS,
     MIRROR_LEASES,
     SNAPSHOT_ORDER,
 )
@@ -317,7 +319,8 @@ def _ranges(source: BucketRecord, request: BucketRequest) -> list[bytes]:
         *(prefix + own for prefix in by_id),
     ]
     if _reads_history(source, request):
-        ranges += [IMAGES.prefix + own, IMAGE_KEYS.root + own, IMAGE_KEYS.deep]
+        of_history = IMAGES.prefix, IMAGE_KEYS.root, IMAGE_LOG.prefix, LOG_BLOCKS.prefix
+        ranges += [IMAGE_KEYS.deep, *(prefix + own for prefix in of_history)]
     for table in ALL_TABLES:  # The bucket's protection also depends on these small tables.
         life = table.life
         if life.owner is Owner.BUCKET_NAME or life is lives.IDENTITIES or life is lives.ENCRYPTION:
