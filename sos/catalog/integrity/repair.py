@@ -57,8 +57,6 @@ _ROWS: Final = 10_000  # The rows per transaction, which take up to 160 MB.
 _PROGRESS_ROWS: Final = 200_000
 _NO_CRC: Final = bytes(8)
 
-# The key and record of a row that references a body.
-
 
 def repair_catalog(directory: Path, others: Sequence[View]) -> CatalogRepairResult:
     """Write the repaired generation. Raises: Corruption, LmdbError, OSError."""
