@@ -18,6 +18,7 @@ from sos.catalog.schema.model import (
     StoredHeaders,
 )
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.transaction import CopyKey
 from sos.service.catalog_access.session import CatalogSession
 from sos.service.objects.reader import ObjectReader
 from sos.service.objects.requests import (
@@ -28,6 +29,8 @@ from sos.service.objects.requests import (
     PartCopyRequest,
     PutRequest,
 )
+from sos.service.objects.transaction_requests import TransactionRequest
+from sos.service.objects.transactions import Commit
 from tests.support.node_sim.cluster import ACCESS_KEY
 from tests.support.node_sim.workloads.clients import BUCKET, Body, body_of, etag_of
 
@@ -197,5 +200,17 @@ def test_lost_part_is_not_shared(run):
         request = CopyRequest(target=SOURCE, source=TARGET, headers=None)
         return cases.copies.copy(cases.sessions.internal(), request)
 
-    for copy in (copy_part, copy_object, copy_again):
+    def transact(cases):
+        request = TransactionRequest((CopyKey(key=TARGET.key, source=SOURCE.key),))
+        commit = Commit(
+            access_key=SOURCE.access_key,
+            bucket=BUCKET,
+            request=request,
+            call=None,
+            encryption=None,
+            may_be_large=False,
+        )
+        return cases.transactions.commit(cases.sessions.internal(), commit)
+
+    for copy in (copy_part, copy_object, copy_again, transact):
         assert isinstance(run.ask(copy), Corruption)

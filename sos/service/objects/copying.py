@@ -26,11 +26,8 @@ from sos.base.timing.clock import Clock
 from sos.base.timing.slowdown import Slowdown
 from sos.catalog.rules.objects.conditions import without_future
 from sos.catalog.rules.objects.versions import put_quota_refusal
-from sos.catalog.schema.commands import (
-    CopyObject,
-    NewBytes,
-    SharedParts,
-)
+from sos.catalog.rules.replicas.blob import extents_of_version
+from sos.catalog.schema.commands import CopyObject, NewBytes, SharedParts
 from sos.catalog.schema.model import BlobRecord, Checksum, Encryption, EncryptionMode, ObjectRecord
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.store.reading.views import View
@@ -60,7 +57,7 @@ from sos.service.objects.requests import (
     UploadDigests,
 )
 from sos.service.objects.server_side_copy import Copier
-from sos.service.objects.shared_ranges import find_shared_range, whole_extents
+from sos.service.objects.shared_ranges import find_shared_range
 
 
 class CopyService:
@@ -146,9 +143,9 @@ class CopyService:
         def without_replicas(view: View) -> list[BlobRecord]:
             bucket = session.lookups.bucket(view, source.bucket)
             record = None if bucket is None else find_record(view, bucket, source)
-            if record is None or isinstance(record, Rejection):
+            if record is None or isinstance(record, Rejection) or record.part_count:
                 return []  # Apply rejects the copy.
-            return self._reader.without_replicas(view, whole_extents(view, record))
+            return self._reader.without_replicas(view, extents_of_version(view, record))
 
         for blob in session.peek(without_replicas) and await session.read(without_replicas):
             if await self._reader.is_lost(blob):

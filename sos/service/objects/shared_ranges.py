@@ -100,13 +100,6 @@ def find_shared_range(
     return SharedRange(extents, ranges[0][0] if is_one_owner else None)
 
 
-def whole_extents(view: View, record: ObjectRecord) -> list[Extent]:
-    """Return the extents of a version that shows no parts, and nothing for any other."""
-    if record.manifest is None or record.part_count:
-        return extents_of(record)
-    return [extent for part in view.parts(record.manifest).values() for extent in extents_of(part)]
-
-
 def _owner_ranges(
     view: View, record: ObjectRecord, start: int, stop: int
 ) -> list[tuple[_Owner, int, int]] | None:

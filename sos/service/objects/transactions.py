@@ -1,7 +1,9 @@
 """Commits transactions. A rename is a transaction with one move."""
 
+import asyncio
 import hashlib
 from collections.abc import AsyncGenerator
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
@@ -12,9 +14,16 @@ from sos.base.limits import COMMAND_BYTES_MAX, KIB
 from sos.base.packing import pack
 from sos.base.timing.clock import Clock
 from sos.catalog.rules.objects.undo import EarlierState, find_earlier
+from sos.catalog.rules.replicas.blob import extents_of_version
 from sos.catalog.schema.codec import encode_command
 from sos.catalog.schema.commands import FINGERPRINT_BYTES
-from sos.catalog.schema.model import AccessKeyId, BlobRecord, Checksum, ChecksumAlgorithm
+from sos.catalog.schema.model import (
+    AccessKeyId,
+    BlobRecord,
+    Checksum,
+    ChecksumAlgorithm,
+    ObjectRecord,
+)
 from sos.catalog.schema.released.values import headers_fields, source_condition_fields
 from sos.catalog.schema.results import Rejection, Result, Transacted, TransactionRefused
 from sos.catalog.schema.transaction import (
@@ -34,7 +43,6 @@ from sos.service.encryption.streams import BodyEncryption
 from sos.service.objects.bodies import BodyStore, StagedBlob
 from sos.service.objects.reader import ObjectReader
 from sos.service.objects.requests import UploadBody, UploadDigests
-from sos.service.objects.shared_ranges import whole_extents
 from sos.service.objects.transaction_requests import PutData, Step, TransactionRequest
 
 _DIGEST_BYTES: Final = 16
@@ -192,20 +200,33 @@ class TransactionService:
         if not (sources or undos):
             return
 
-        def without_replicas(view: View) -> list[BlobRecord]:
+        def find_sources(view: View) -> list[ObjectRecord]:
             bucket = session.lookups.bucket(view, commit.bucket)
             if bucket is None:
                 return []
             records = [view.object(bucket.bucket_id, key) for key in sources]
             states = (find_earlier(view, bucket, undo) for undo in undos)
             records += [state.record for state in states if isinstance(state, EarlierState)]
-            extents = (e for record in records if record for e in whole_extents(view, record))
-            return self._reader.without_replicas(view, extents)
+            return [record for record in records if record is not None and not record.inline]
 
-        if session.peek(without_replicas):
-            for blob in await session.read_unauthorized(without_replicas):
+        if await self._without_replicas(session, session.peek(find_sources)):
+            current = await session.read_unauthorized(find_sources)
+            for blob in await self._without_replicas(session, current):
                 if await self._reader.is_lost(blob):
                     raise BlobLost("no member has the source's bytes")
+
+    async def _without_replicas(
+        self, session: CatalogSession, records: list[ObjectRecord]
+    ) -> list[BlobRecord]:
+        def query(record: ObjectRecord, view: View) -> list[BlobRecord]:
+            return self._reader.without_replicas(view, extents_of_version(view, record))
+
+        blobs = []
+        for record in records:
+            blobs += session.peek(partial(query, record))
+            if record.manifest is not None:
+                await asyncio.sleep(0)  # Each source can have 10,000 parts.
+        return blobs
 
 
 class _Data:

@@ -9,9 +9,9 @@ A fork replaces nothing, so it shares lost objects like all others.
 """
 
 from sos.catalog.redundancy import Redundancy
+from sos.catalog.rules.replicas.blob import extents_of_version
 from sos.catalog.rules.replicas.placement import placement_policy
 from sos.catalog.rules.view import CatalogView
-from sos.catalog.schema.extents import extents_of
 from sos.catalog.schema.model import BlobId, ObjectRecord
 from sos.catalog.schema.snapshots.bucket_tasks import LostObject
 
@@ -38,9 +38,7 @@ class Losses:
         return LostObject(key=key, is_kept=is_kept)
 
     def _is_lost(self, record: ObjectRecord) -> bool:
-        manifest = record.manifest
-        owners = [record] if manifest is None else self._view.parts(manifest).values()
-        extents = (extent for owner in owners for extent in extents_of(owner))
+        extents = extents_of_version(self._view, record)
         return any(self._is_blob_lost(extent.blob) for extent in extents if not extent.inline)
 
     def _is_blob_lost(self, blob: BlobId) -> bool:

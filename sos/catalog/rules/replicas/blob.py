@@ -126,6 +126,13 @@ def decide_body(view: CatalogView, body: Body | None, bucket: str) -> Rejection 
     return decide_new_blob(view, body, bucket)
 
 
+def extents_of_version(view: CatalogView, record: ObjectRecord) -> list[Extent]:
+    """Return the extents of a version, or of those of its parts that are not released yet."""
+    if record.manifest is None:
+        return extents_of(record)
+    return [extent for part in view.parts(record.manifest).values() for extent in extents_of(part)]
+
+
 def is_referenced(view: CatalogView, extent: Extent) -> bool:
     """Return whether an extent lies within a body that is still referenced.
 
