@@ -36,6 +36,7 @@ from sos.service.objects.requests import (
     ObjectRef,
 )
 from sos.service.objects.server_side_copy import Copier
+from sos.service.objects.shared_ranges import SharedRange
 from sos.service.replicas.peers import MemberAddresses
 from sos.service.services import Services
 from tests.support.clock import ManualClock, ManualIds
@@ -72,6 +73,9 @@ class CatalogWithoutQuotas(CatalogClient):
 
     def peek(self, query):
         return LEVEL if query is View.level else None
+
+    async def peek_or_repair(self, query, **_):
+        return SharedRange((), None)  # A copy can share its source, but no digest is stored.
 
     async def read(self, query, **_):
         return query(SimpleNamespace(applied_index=42, get=lambda table, key: FULL_REPLICATION))
