@@ -49,7 +49,6 @@ from sos.service.encryption.defaults import EncryptionDefaults
 from sos.service.services import Services
 
 _DELETES: Final = (ops.DeleteObject, ops.DeleteObjects)
-_MAY_BE_AMBIGUOUS: Final = frozenset({*WITH_SOURCE, ops.RenameObject, *_DELETES})
 
 
 class Handlers:
@@ -154,9 +153,7 @@ class Handlers:
             auth_type = ""
         elif not caller.is_root and self.authorizer.needs_current_key(caller, operation):
             return self._resolve_with_current_key(exchange, operation, auth_type)
-        if type(operation) in _MAY_BE_AMBIGUOUS:
-            return self._resolve(exchange, operation, auth_type)
-        return self._start(exchange, operation, auth_type)
+        return self._resolve(exchange, operation, auth_type)
 
     async def _resolve_with_current_key(
         self, exchange: Exchange, operation: ops.Operation, auth_type: str
