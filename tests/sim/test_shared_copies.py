@@ -13,14 +13,12 @@ from sos.catalog.schema.model import (
     ALWAYS,
     SOURCE_ALWAYS,
     AccessKeyId,
-    ChecksumAlgorithm,
     Stored,
     StoredHeaders,
 )
 from sos.catalog.schema.results import Rejection
 from sos.catalog.schema.transaction import CopyKey
 from sos.service.catalog_access.session import CatalogSession
-from sos.service.objects.reader import ObjectReader
 from sos.service.objects.requests import (
     CompleteRequest,
     CopyRequest,
@@ -158,29 +156,16 @@ def test_copy_keeps_the_files_of_its_deleted_source(run, copy):
     assert blob_sizes(run) == [len(TAIL), len(FIRST)]
 
 
-@pytest.mark.parametrize(
-    ("bodies", "copy", "reads"),
-    [
-        ((FIRST, TAIL), partial(copy_part, span=(0, len(FIRST))), 0),
-        ((TAIL,), partial(copy_part, algorithm=ChecksumAlgorithm.CRC32), 1),
-        ((TAIL,), partial(copy_part, span=(1, len(TAIL))), 1),
-        ((TAIL,), copy_object, 0),
-        ((FIRST, TAIL), copy_object, 1),
-    ],
-)
-def test_source_is_read_only_for_a_digest_that_is_not_stored(run, monkeypatch, bodies, copy, reads):
-    run.ask(partial(put_source, bodies=bodies))
-    plain, opened = ObjectReader.open, []
+@pytest.mark.parametrize("copy", [copy_part, copy_object])
+def test_loss_that_nothing_has_found_yet_fails_the_copy(run, copy):
+    run.ask(partial(put_source, bodies=(TAIL,)))
+    run.until(run.cluster.is_whole)
+    (record,) = blobs(run)
+    for machine in run.cluster.machines.values():
+        (path,) = machine.durable_files(record.blob)
+        machine.disk.lose_file(path)
 
-    def counted(*arguments):
-        opened.append(arguments)
-        return plain(*arguments)
-
-    monkeypatch.setattr(ObjectReader, "open", counted)
-
-    assert isinstance(run.ask(copy), Stored)
-    assert len(opened) == reads
-    assert blob_sizes(run) == sorted(map(len, bodies))
+    assert isinstance(run.ask(copy), Corruption)
 
 
 def test_lost_part_is_not_shared(run):

@@ -2,8 +2,8 @@
 
 - Source conditions are evaluated before the destination's. Every failure is a 412, never a 304.
 - Source and destination are resolved at one log index, and the copy shares the source's bytes.
-- A multipart source, or a copy that needs a new checksum, is read beforehand, unless the stored
-  digests suffice. If the source changes before the commit, the copy starts again.
+- A multipart source, or a copy that needs a new checksum, is read beforehand. If the source changes
+  before the commit, the copy starts again.
 - The copy of a multipart object shares the source's manifest, but shows no parts. It has a plain
   MD5 as its ETag.
 - A copy that names no encryption keeps that of its source, unless the target bucket has its own
@@ -172,10 +172,7 @@ class CopyService:
             shared = await session.peek_or_repair(
                 lambda view: find_shared_range(view, self._reader, record, 0, record.size_bytes)
             )
-            if shared is None:
-                shares_body = False
-            elif digests := shared.stored_digests(algorithm):
-                return await self._propose_share(session, request, record, digests)
+            shares_body = shared is not None
         async with (
             self._copier.slot(record.size_bytes),
             aclosing(self._reader.read(session, found, 0, record.size_bytes)) as chunks,

@@ -278,18 +278,24 @@ class UploadService:
         shared: SharedRange,
         chunks: AsyncIterator[memoryview],
     ) -> Result:
-        """Propose a part that references ``shared``. ``chunks`` is read only for the digests."""
+        """Propose a part that references ``shared``.
+
+        ``chunks`` is always read, because that verifies the bytes, and the client may delete the
+        source afterwards. Only a digest that is not stored is computed.
+        """
         target = request.target
         algorithm = _part_algorithm(upload)
         checksums = CutChecksums(shared.extents)
-        digests = shared.stored_digests(algorithm)
-        if digests is None:
-            size_bytes = shared.size_bytes
-            if refusal := await _quota_refusal(session, target, upload, request.number, size_bytes):
-                return refusal
-            async with self._copier.slot(size_bytes):
+        size_bytes = shared.size_bytes
+        if refusal := await _quota_refusal(session, target, upload, request.number, size_bytes):
+            return refusal
+        async with self._copier.slot(size_bytes):
+            if (digests := shared.stored_digests(algorithm)) is None:
                 body = self._copier.body(checksums.observe(chunks), size_bytes, algorithm)
                 digests = await body.drain()
+            else:
+                async for _ in chunks:
+                    continue
         command = self._part_command(
             target, upload, request.number, digests, is_checksum_sent=upload.composite
         )
