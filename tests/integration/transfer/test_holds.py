@@ -184,6 +184,6 @@ def test_pauses_are_independent_and_visible_without_harming_health(cluster):
     assert [(row["name"], row["reason"]) for row in left["buckets"]] == [(BUCKET, "operator")]
     assert f"sos lifecycle resume {BUCKET}" in run(node, "lifecycle", "show").stdout
     assert "active" in run(node, "lifecycle", "resume", BUCKET).stdout
-    for command in ("status", "pause", "resume"):
+    for command in ("show", "pause", "resume"):
         assert "no bucket missing" in refusal(node, "lifecycle", command, "missing")
         assert "is empty" in refusal(node, "lifecycle", command, "")
