@@ -154,7 +154,7 @@ class CopyService:
     async def _copy_bytes(
         self, session: CatalogSession, request: CopyRequest, found: FoundObject
     ) -> Result:
-        """Copy the version ``found``. Its bytes are read only for a digest or a new body."""
+        """Copy the version ``found``. Its bytes are read if it has parts or needs a new digest."""
         found = self._reader.unlock(found, request.source_customer_key)
         record = found.record
         if record.encryption is not None and not request.names_encryption:
