@@ -41,6 +41,7 @@ from sos.catalog.schema.commands import (
     CreateUpload,
     DeleteObject,
     DeleteObjects,
+    Idempotent,
     Position,
     PutObject,
     RaiseGcWatermark,
@@ -53,6 +54,7 @@ from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.records import CatalogState
 from sos.catalog.schema.results import Rejection, Result
 from sos.catalog.schema.security.master_keys import MasterKeyState
+from sos.catalog.schema.transaction import Transact
 from sos.catalog.store.environment import Transaction
 from sos.catalog.store.writing.blob_writer import BlobRowWriter
 from sos.catalog.store.writing.history_writer import HistoryWriter
@@ -72,7 +74,7 @@ _ENTRY: Final = struct.Struct(">QQ")
 _TOO_OLD: Final = encode_result(Rejection.TOO_OLD_TO_REMEMBER)
 # The commands of ordinary S3 traffic, which change no setting and start no task.
 _ROUTINE_COMMANDS: Final = frozenset(
-    {PutObject, CopyObject, DeleteObject, DeleteObjects}
+    {PutObject, CopyObject, DeleteObject, DeleteObjects, Transact}
     | {CreateUpload, UploadPart, CompleteUpload, AbortUpload}
     | {ReportHolders, RaiseGcWatermark, SkipNumbers}
 )
@@ -249,7 +251,7 @@ class Batch:
             handlers[type(write)](write)
             hit("apply.in_command")
         self._rewrapper.note_writes(decision.writes)
-        if type(command) not in _ROUTINE_COMMANDS:
+        if type(command.write if type(command) is Idempotent else command) not in _ROUTINE_COMMANDS:
             self.control_index = index
         if isinstance(command, ReportHolders) and ReplaceBlob in map(type, decision.writes):
             self.loss_index = index
