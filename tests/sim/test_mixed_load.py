@@ -33,7 +33,7 @@ class Site(WorkCluster):
         for reader in readers:
             reader.waiting = [read] * 10_000
             reader.send_next()
-        writes = [("PUT", f"/work/{prefix}{number}") for number in range(_WRITES)]
+        writes = [("PUT", f"/load/{prefix}{number}") for number in range(_WRITES)]
         with _counting() as counts:
             self.send(self.clients(_WRITERS), writes)
         for reader in readers:
@@ -76,13 +76,13 @@ def site(request):
     site = Site(*request.param)
     with capturing_logs(site), closing(site):
         site.serve()
-        site.send(site.clients(1), [("PUT", "/work"), ("PUT", "/work/read")])
+        site.send(site.clients(1), [("PUT", "/load"), ("PUT", "/load/read")])
         yield site
 
 
 def test_reads_of_other_keys_force_no_catalog_commit(site):
     alone = site.write("alone")
-    beside_gets = site.write("gets", ("GET", "/work/read"))
+    beside_gets = site.write("gets", ("GET", "/load/read"))
     beside_listings = site.write("listings", ("LIST", ""))
 
     assert beside_gets["reads"] > _WRITES / 2
@@ -95,7 +95,7 @@ def test_each_core_decodes_a_write_once_and_filters_it_only_for_readers(site):
     once = _WRITES * len(site.machines)
 
     alone = site.write("alone")
-    beside_gets = site.write("gets", ("GET", "/work/read"))
+    beside_gets = site.write("gets", ("GET", "/load/read"))
 
     assert (alone["decoded"], alone["filtered"]) == (once, 0)
     assert beside_gets["decoded"] < 1.1 * once  # A leader applies some before the first read.
