@@ -56,6 +56,7 @@ READING_ACTIONS = {
 }
 EVENTS = ("admin.action", "iam.action", "s3.request.done", "bulk.change")
 NAMES = (f"case-{number:04}" for number in itertools.count())
+USED_ISSUERS = set()
 
 
 def resolve(line):
@@ -198,6 +199,9 @@ def case(request, line, tmp_path, monkeypatch):
         fields = world.fields | {"name": next(NAMES)}
         if line.startswith("issuer"):
             issuer = stack.enter_context(LoopbackIssuer(algorithm="ES256"))
+            while issuer.url in USED_ISSUERS:  # The kernel gave an earlier case the same port.
+                issuer = stack.enter_context(LoopbackIssuer(algorithm="ES256"))
+            USED_ISSUERS.add(issuer.url)
             (world.files / "keys.json").write_bytes(issuer.respond("/openid/v1/jwks")[2])
             fields["issuer"] = issuer.url
         yield Case(line, world, fields)
