@@ -806,6 +806,7 @@ history_commands = st.one_of(
                     numbers,
                     numbers | numbers.map(lambda size_ms: -size_ms),
                     st.none() | numbers,
+                    numbers,
                 ),
                 max_size=2,
             ).map(tuple),
