@@ -22,7 +22,6 @@ from sos.tools.transfer.destination import (
     StoredFile,
     check_name,
 )
-from sos.tools.transfer.direct_io import read_direct, write_direct
 
 _LISTING_BATCH: Final = 1000
 
@@ -113,16 +112,12 @@ class DirectoryDestination:
 
 def _write_synced(path: Path, data: bytes) -> None:
     with open(path, "wb", opener=files.open_file) as file:
-        written = write_direct(str(path), data)
-        file.seek(written)
-        file.write(memoryview(data)[written:])
+        file.write(data)
         file.flush()
         files.sync(file.fileno())
 
 
 def _read(path: Path, offset: int, size: int | None) -> bytes:
-    if size is not None and (data := read_direct(str(path), offset, size)) is not None:
-        return data
     with open(path, "rb", opener=files.open_file) as file:
         file.seek(offset)
         return file.read(size)

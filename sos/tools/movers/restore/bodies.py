@@ -27,7 +27,6 @@ from sos.tools.movers.backup.body_reader import (
 from sos.tools.movers.backup.repository import Repository
 from sos.tools.movers.restore.disks import BlobDisks
 from sos.tools.movers.restore.staging import InvalidCatalog, Row, check_row, decoding_rows
-from sos.tools.transfer.direct_io import write_direct
 from sos.tools.transfer.meter import Meter
 
 
@@ -147,9 +146,7 @@ class BodyRestorer:
                 ):
                     is_intact = False
                 elif is_intact:
-                    written = write_direct(path, item.data, checksums.size_bytes)
-                    if rest := item.data[written:]:
-                        file.pwrite(rest, checksums.size_bytes + written)
+                    file.pwrite(item.data, checksums.size_bytes)
                     checksums.update(item.data)
                     self._meter.advance(len(item.data))
                     hit("restore.blob.partial")
