@@ -177,9 +177,7 @@ class BlobDirectory:
         opened = await _await_opened(
             self._threads.submit(self._open, blob_id, from_disk=from_disk, is_direct=is_direct)
         )
-        # A file system without cached reads, such as NFS, depends on the kernel's read-ahead.
-        may_bypass = self._cached is not None and not is_direct
-        file = BlobFile(opened, self._threads, blob_id, may_bypass=may_bypass)
+        file = BlobFile(opened, self._threads, blob_id)
         wrong_size = size_bytes is not None and file.size_bytes != size_bytes
         wrong_crc = crc64 is not None and file.crc64 != crc64
         if wrong_size or wrong_crc:

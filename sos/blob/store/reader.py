@@ -30,7 +30,6 @@ from sos.host.storage.io_errors import has_damaged_inode, is_disk_fault
 # A file of at most one block is read completely by the job that opens it.
 WHOLE_FILE_BYTES_MAX: Final = file_bytes(BLOCK_BYTES)
 _TAIL_BYTES: Final = 8 * KIB  # The first read covers the table and footer of a blob of up to 1 GiB.
-_LONG_READ_BLOCKS: Final = 4
 
 
 class Unreadable(Unavailable):
@@ -159,19 +158,6 @@ class OpenedFile:
         check_block(data, self._table, index, self._blob_id)
         return data.toreadonly()
 
-    def is_unread(self, index: int) -> bool:
-        """Return whether the cache is known to lack the start of a block. This never waits."""
-        return isinstance(self._file, SystemFile) and self._file.lacks_pages(1, index * BLOCK_BYTES)
-
-    def start_direct(self, index: int) -> memoryview:
-        """Like ``read_block``, but this read and all later ones bypass the page cache.
-
-        Only the start of the block is cached, so that ``is_unread`` is False in every process.
-        """
-        self.read_unverified(index * BLOCK_BYTES, 1)
-        self._is_direct = True
-        return self.read_block(index)
-
     def verify_all(self) -> None:
         """Verify every block and the checksum of the whole body. Raises: Corruption."""
         whole = 0
@@ -210,26 +196,9 @@ def open_replica(
 class BlobFile:
     """An open replica, which stays readable after ``drop``. Close it, or use ``async with``."""
 
-    __slots__ = (
-        "_may_bypass",
-        "_opened",
-        "_threads",
-        "blob_id",
-        "block_count",
-        "crc64",
-        "size_bytes",
-    )
+    __slots__ = ("_opened", "_threads", "blob_id", "block_count", "crc64", "size_bytes")
 
-    def __init__(
-        self,
-        opened: OpenedFile,
-        threads: DiskThreads,
-        blob_id: BlobId,
-        *,
-        may_bypass: bool = False,
-    ) -> None:
-        """Without ``may_bypass``, every read fills the page cache."""
-        self._may_bypass = may_bypass
+    def __init__(self, opened: OpenedFile, threads: DiskThreads, blob_id: BlobId) -> None:
         self._opened = opened
         self._threads = threads
         self.blob_id = blob_id
@@ -258,26 +227,20 @@ class BlobFile:
         Blocks in the page cache are read on the event loop, which costs less than the handoff to a
         thread. Threads take over at the first block that needs the disk. Their read-ahead starts
         with their second block, because many callers use only the first.
-
-        Most large objects are read only once. Caching them would cost more CPU than the rest of the
-        read, and would evict the catalog. So a long read fills the cache only if it is repeated.
         """
         if first >= stop:
             return
         if self._opened.only_block is not None:
             yield self._opened.only_block
             return
-        if self._may_bypass and stop - first >= _LONG_READ_BLOCKS and self._opened.is_unread(first):
-            yield await self._threads.submit(self._opened.start_direct, first)
-        else:
-            while (block := self._read_cached(first)) is not None:
-                yield block
-                del block  # The next read can reuse the buffer while it is in the CPU's cache.
-                first += 1
-                if first == stop:
-                    return
-                await asyncio.sleep(0)  # A fast client must not keep other requests waiting.
-            yield await self.start_read(first)
+        while (block := self._read_cached(first)) is not None:
+            yield block
+            del block  # The next read can reuse the buffer while it is in the processor's cache.
+            first += 1
+            if first == stop:
+                return
+            await asyncio.sleep(0)  # A fast client must not keep other requests waiting.
+        yield await self.start_read(first)
         if first + 1 == stop:
             return
         ahead = self.start_read(first + 1)

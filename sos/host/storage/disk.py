@@ -18,7 +18,7 @@ from sos.host.filesystem.anchor import anchored
 from sos.host.filesystem.lookup import name_exists, visible_mode
 from sos.host.storage.disk_interface import FileIdentity
 from sos.host.storage.io_errors import as_disk_full, lock_is_held, sync_failed
-from sos.host.storage.nowait_read import lacks_pages, read_nowait
+from sos.host.storage.nowait_read import read_nowait
 from sos.host.storage.volumes import Volume, location_if_inodes_change
 
 _ZEROS_BYTES: Final = 1 << 20
@@ -116,10 +116,6 @@ class SystemFile:
         The result is also False after any error, and on file systems without ``RWF_NOWAIT``.
         """
         return read_nowait(self._fd, buffer, offset)
-
-    def lacks_pages(self, count: int, offset: int) -> bool:
-        """Return whether the page cache is known to lack part of a range. This reads nothing."""
-        return lacks_pages(self._fd, count, offset)
 
     def pread_direct(self, buffer: memoryview, offset: int) -> int:
         """Like ``pread_into``, but bypass the page cache if everything is aligned to 4 KiB.

@@ -4,7 +4,7 @@ import asyncio
 import errno
 import os
 import shutil
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -112,33 +112,6 @@ def test_direct_reads_return_the_same_bytes(bed: Bed, size: int, is_dropped: boo
 
     assert bed.run(read()) == data
     assert is_aligned(aligned_buffer(BLOCK_BYTES)), "each read would fall back to the cache"
-
-
-def test_only_a_repeated_long_read_fills_the_page_cache(bed: Bed) -> None:
-    data = body(6 * MIB + 77)
-    bed.run(bed.put(blob(1), data))
-    with closing(SystemDisk().open(str(bed.file(blob(1))))) as file:
-        file.drop_cache()
-        if not (bed.files.home.cached_path and file.lacks_pages(1, 0)):
-            pytest.skip("this host does not report what it has cached")
-
-        assert bed.run(bed.get(blob(1))) == data
-        assert all(file.lacks_pages(1, index * MIB) for index in range(1, 5))
-
-        assert bed.run(bed.get(blob(1))) == data
-        assert not file.lacks_pages(len(data), 0)
-
-
-def test_first_long_read_detects_damage(bed: Bed) -> None:
-    """P7: a read that bypasses the page cache verifies each block too."""
-    bed.run(bed.put(blob(1), body(6 * MIB)))
-    with closing(SystemDisk().open(str(bed.file(blob(1))), writable=True)) as file:
-        file.pwrite(b"damage", 4 * MIB + 5)
-        file.fsync()
-        file.drop_cache()
-
-    with pytest.raises(Corruption, match="block 4"):
-        bed.run(bed.get(blob(1)))
 
 
 def test_file_system_without_direct_io(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
