@@ -3,13 +3,13 @@
 Only Linux is asked about a socket's queues. Elsewhere, callers rely on the transport's buffers.
 """
 
-import asyncio
 import os
 import socket
 import struct
 import sys
 from contextlib import suppress
 from typing import Final
+lazy import asyncio  # Most commands do not need it.
 
 if sys.platform == "linux":
     import fcntl
