@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sos.base.timing.clock import Clock
+from sos.blob.erasure.codec import fast_crc32
 from sos.blob.ids import BlobIds
 from sos.blob.quorum_writer import BlobWriter
 from sos.host.cpu.thread_pool import ThreadPool
@@ -149,7 +150,9 @@ def open_services(gateway: Gateway, stack: AsyncExitStack, executor: Executor) -
         members=gateway.members,
         blob_writer=writer,
         blob_reader=gateway.blob_reader,
-        copier=Copier(new_hasher, executor, memory_sizes(gateway.config).uploads),
+        copier=Copier(
+            partial(new_hasher, crc32=fast_crc32), executor, memory_sizes(gateway.config).uploads
+        ),
         clock=clock,
         ids=ids,
         master_keys=gateway.master_keys,

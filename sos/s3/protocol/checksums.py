@@ -246,9 +246,9 @@ def _decode(text: str, size_bytes: int) -> bytes | None:
     return digest
 
 
-def new_hasher(algorithm: ChecksumAlgorithm) -> Hasher:
-    """A running hash of ``algorithm``."""
-    return _HASHERS[algorithm]()
+def new_hasher(algorithm: ChecksumAlgorithm, *, crc32: RunningChecksum = crc32) -> Hasher:
+    """A running hash. ``crc32`` may be a faster form of the checksum that most SDKs choose."""
+    return _Crc(crc32, 4) if algorithm is ChecksumAlgorithm.CRC32 else _HASHERS[algorithm]()
 
 
 def checksum_headers(checksum: Checksum, composite_parts: int = 0) -> tuple[tuple[str, str], ...]:
@@ -294,11 +294,9 @@ class BodyDigests:
     __slots__ = ("_also", "_checksum", "_md5", "_plan", "_sha256")
 
     def __init__(self, plan: DigestPlan, *, crc32: RunningChecksum = crc32) -> None:
-        """``crc32`` may be a faster implementation of the checksum that most SDKs choose."""
         self._plan = plan
         self._md5 = _md5()
-        is_crc32 = plan.algorithm is ChecksumAlgorithm.CRC32
-        self._checksum: Hasher = _Crc(crc32, 4) if is_crc32 else new_hasher(plan.algorithm)
+        self._checksum = new_hasher(plan.algorithm, crc32=crc32)
         self._sha256: Hasher | None = None
         if plan.sha256 is not None:
             shared = plan.algorithm is ChecksumAlgorithm.SHA256
