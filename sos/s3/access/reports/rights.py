@@ -7,6 +7,7 @@ same rules, such as public ones. The ACLs of objects count only for one bucket.
 
 from collections import defaultdict
 from collections.abc import Generator, Hashable, Iterable, Iterator, Mapping
+from functools import cached_property
 from typing import Final
 
 from sos.base.names.admin_actions import Admin
@@ -81,6 +82,7 @@ class RightsSummary:
         self._exact_names = {path.partition("/")[0] for path in self._paths}.union(key.buckets)
         self._found: dict[str, dict[str, _Extent]] = {}
         self._is_evaluated = False
+        self._without_statements: Decision | None = None
 
     def evaluate(self, buckets: RulesIndex, *, omits_public: bool = False) -> Iterator[None]:
         """Find the rights in short steps, between which the caller can run other work."""
@@ -181,7 +183,7 @@ class RightsSummary:
         policies = self._principal.policies or ()
         is_administrator = any(policy.administers for policy in policies)
         can_gain = is_administrator or (is_open_to_account and any(map(can_grant_rights, policies)))
-        if (can_gain or self._key.root) and (areas := self._administered()):
+        if (can_gain or self._key.root) and (areas := self._administered):
             parts.append(f"administer {', '.join(areas)}")
         return "; ".join(parts)
 
@@ -266,7 +268,7 @@ class RightsSummary:
         if not self._is_evaluated:
             return True
         in_buckets = any(_DESTRUCTIVE.intersection(abilities) for abilities in self._found.values())
-        return in_buckets or any(area != "cluster" for area in self._administered())
+        return in_buckets or any(area != "cluster" for area in self._administered)
 
     def lines(self, hides_buckets: bool, account_name: str = "") -> tuple[str, ...]:
         """Return lines such as "list, read in photos, logs/2026/*"."""
@@ -285,7 +287,7 @@ class RightsSummary:
         lines = [f"{words} in {', '.join(places)}" for words, places in places_by_words.items()]
         if any(self._found.values()):
             lines += kms_limits(self._principal)
-        if areas := self._administered():
+        if areas := self._administered:
             lines.insert(0, f"administer {', '.join(areas)}")
         return tuple(lines or ["nothing"])
 
@@ -295,8 +297,9 @@ class RightsSummary:
         if not self._is_evaluated:
             return False
         first_bucket = min(self._found, key=lambda name: name == "*", default="*")
-        return not self._found.get(first_bucket) and not self._administered()
+        return not self._found.get(first_bucket) and not self._administered
 
+    @cached_property
     def _administered(self) -> list[str]:
         principal = self._principal
         key = self._key
@@ -306,16 +309,16 @@ class RightsSummary:
             return []
         if principal.policies is None:  # Only a service account can use `mc admin`.
             return ["identities (partly)"] if key.incarnation and not key.policy else []
-        anywhere = (KeyScope.BUCKET, Target("*"), self._context)
+        anywhere = (KeyScope.BUCKET, Target("*"))
         areas = [
             action.name.lower()
             for action in Admin
-            if predict(principal, None, action.lower(), *anywhere).is_allowed
+            if self._predict(None, action.lower(), *anywhere, always=False).is_allowed
         ]
         if (
             "identities" not in areas
             and not key.policy
-            and any(map(self._may_grant, GRANTING_ACTIONS))
+            and any(map(self._may_grant, filter(self._is_covered, GRANTING_ACTIONS)))
         ):
             areas.append("identities (partly)")
         return areas
@@ -440,11 +443,7 @@ class RightsSummary:
         if always and not allows_key(self._key, target.prefix):
             return False
         principal = self._principal
-        context = self._context
-        decisions = (
-            predict(principal, rules, action, scope, target, context, is_best_case=not always)
-            for action in actions
-        )
+        decisions = (self._predict(rules, action, scope, target, always) for action in actions)
         # A bucket's ACL lets another account replace and delete only that account's objects.
         is_foreign = rules is not None and rules.owner != principal.account
         needs_policy = always and is_foreign and not OWN_OBJECT_ACTIONS.isdisjoint(actions)
@@ -452,6 +451,23 @@ class RightsSummary:
             decision.is_allowed and not (needs_policy and decision.grant is Grant.ACL)
             for decision in decisions
         )
+
+    def _predict(
+        self, rules: BucketRules | None, action: str, scope: KeyScope, target: Target, always: bool
+    ) -> Decision:
+        """Like ``predict``. All actions that no statement covers share one decision."""
+        is_shared = rules is None and not self._is_covered(action)
+        if is_shared and self._without_statements is not None:
+            return self._without_statements
+        question = (action, scope, target, self._context)
+        decision = predict(self._principal, rules, *question, is_best_case=not always)
+        if is_shared:
+            self._without_statements = decision
+        return decision
+
+    def _is_covered(self, action: str) -> bool:
+        policies = (*(self._principal.policies or ()), *self._principal.narrowing)
+        return any(policy.covering(action) for policy in policies)
 
     def _is_void(self, operation: str, target: Target, rules: BucketRules) -> bool:
         """Whether the grant on ``target`` covers only keys that the bucket cannot hold."""
