@@ -24,7 +24,8 @@ _NONSENSE = "?, ?"
 # MinIO's variables override these, and the test's own ports must stay.
 _FIXED = {*translation._SOURCES, "SOS_DATA", "SOS_LOG_LEVEL", "SOS_LOG_FORMAT", "SOS_ADMIN_AUTH"}
 _FIXED |= {"SOS_CONSOLE_HTTP", "SOS_LISTEN", "SOS_GATEWAYS", "SOS_SINGLE_PROCESS"}
-# A start refuses any two of these without reading either.
+# A start refuses any two of one set without reading either.
+_ADMIN_TOKEN_SOURCES = {"SOS_ADMIN_TOKEN", "SOS_ADMIN_TOKEN_FILE"}
 _MASTER_KEY_SOURCES = {"MINIO_KMS_SECRET_KEY", "SOS_MASTER_KEY_FILE", "SOS_MASTER_KEY_COMMAND"}
 # One name for each pattern of the variables that are refused, or ignored with advice.
 _PROTECTING = ("KMS_KES_API_KEY", "SSE_MASTER_KEY", "POLICY_PLUGIN_URL", "AUDIT_KAFKA_ENABLE")
@@ -170,8 +171,9 @@ class Pool:
                 taken = {
                     name for other in drawn for name in (other.subject, *dict(other.variables))
                 }
-                if taken & _MASTER_KEY_SOURCES:
-                    taken |= _MASTER_KEY_SOURCES
+                for alternatives in (_MASTER_KEY_SOURCES, _ADMIN_TOKEN_SOURCES):
+                    if taken & alternatives:
+                        taken |= alternatives
                 drawn.append(
                     self.random.choice(
                         [
