@@ -65,8 +65,11 @@ def health(node):
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     with small_cluster(tmp_path_factory.mktemp("space"), nodes=1) as cluster:
-        put_ok(cluster.nodes[0], "first", b"")
-        yield cluster.nodes[0]
+        node = cluster.nodes[0]
+        put_ok(node, "first", b"")
+        # Until a node's first round of reports, only its disk refuses a body.
+        until(lambda: first_answer(node, GIB) == REFUSAL, "the room is reported", 5)
+        yield node
 
 
 def test_oversized_body_is_refused_unsent_and_the_store_stays_healthy(node):
