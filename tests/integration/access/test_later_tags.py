@@ -4,6 +4,8 @@ from contextlib import closing
 
 import pytest
 
+from sos.base.features import LEVEL, LEVEL_SERVED_MIN
+from sos.catalog.schema.commands import RaiseLevel
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.s3.access.reports.explain import explain
 from tests.support.cluster.identity import allow
@@ -18,9 +20,10 @@ NO_SECRETS = allow(
 )
 
 
-@pytest.fixture(scope="module")
-def endpoint(tmp_path_factory):
+@pytest.fixture(scope="module", params=[LEVEL_SERVED_MIN, LEVEL])
+def endpoint(request, tmp_path_factory):
     with serve(tmp_path_factory.mktemp("node")) as endpoint:
+        endpoint.start(endpoint.link.propose(RaiseLevel(level=request.param))).result(30)
         add_guest(endpoint)
         yield endpoint
 

@@ -180,8 +180,8 @@ def test_mirror_gets_no_data_key_that_it_may_not_decrypt(site):
         source.round()
         assert list(source.entries()) == ["aes"]
         source.write("kms", headers=KMS)
-        for level in (0, LEVEL_TRUSTED_TIME):
-            assert source.ask("POST", x_level=level).code == "AccessDenied"
+        assert source.ask("POST", x_level=LEVEL_TRUSTED_TIME).code == "AccessDenied"
+        assert source.ask("POST", x_level=0).code == "InvalidRequest"  # The target is too old.
         site.user_with()
         assert [entry.key for entry in source.round().changes.entries] == ["kms"]
 

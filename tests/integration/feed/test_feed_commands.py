@@ -58,7 +58,7 @@ def test_enable_status_and_disable(node):
     s3.delete_objects(Bucket="shown", Delete={"Objects": [{"Key": "a"}]})
 
     assert [kind for kind, _ in read(node, "shown")[0]] == ["created", *["tagged"] * 2, "deleted"]
-    feed = changes(node, "status", "shown")
+    feed = changes(node, "show", "shown")
     assert feed["is_enabled"]
     assert "2000" < feed["oldest_event"] <= feed["newest_event"]
     assert {"name": "shown", **run_json(node, "bucket", "show", "shown")["changes"]} == feed
@@ -70,7 +70,7 @@ def test_enable_status_and_disable(node):
 
 
 def test_bad_input_is_refused(node):
-    for verb in ("enable", "disable", "status"):
+    for verb in ("enable", "disable", "show"):
         assert "no bucket absent" in refusal(node, "bucket", "changes", verb, "absent")
     for keep in ("0s", "7", "-1d", "101y"):
         assert "duration" in refusal(node, "bucket", "changes", "enable", "abc", "--keep", keep)
@@ -105,7 +105,7 @@ def test_cursors_expire_after_a_restore(node, tmp_path):
 
     result = sos_json("restore", backup, "--bucket", "kept", "--into", "again", *admin_of(node))
     assert result["omitted"] == []
-    assert (changes(node, "status", "again")["keep_s"], read(node, "again")[0]) == (3600, [])
+    assert (changes(node, "show", "again")["keep_s"], read(node, "again")[0]) == (3600, [])
 
     (tmp_path / "new").mkdir()
     with Cluster(tmp_path / "new", count=1) as restored:

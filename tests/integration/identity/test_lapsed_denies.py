@@ -25,6 +25,7 @@ def node(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("lapsed"), count=1, flags=flags) as cluster:
         with FORK_SERVERS.used():
             cluster.start()
+        cluster.wait_in_sync()  # Until then, doctor reports that the node is not.
         yield cluster.nodes[0]
 
 

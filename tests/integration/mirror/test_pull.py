@@ -481,7 +481,8 @@ def test_a_source_that_lost_its_state_stops_the_mirror(tmp_path, fault):
         (node,) = sites.source.nodes
         sites.source_s3.create_bucket(Bucket="data")
         sites.source.stop_node(node)
-        shutil.copytree(node.data, tmp_path / "past", ignore=shutil.ignore_patterns("*.sock"))
+        without_sockets = shutil.ignore_patterns("*.sock")
+        shutil.copytree(node.data, tmp_path / "past", symlinks=True, ignore=without_sockets)
         sites.source.start()
         put(sites, "data", "a")
         sites.add("data")
