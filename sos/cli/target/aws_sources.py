@@ -99,8 +99,7 @@ def _recognize(response: Response) -> Cluster | Finding:
         {"x-amz-id-2": in_body[1] if in_body else ""}
     ):
         return Cluster(name)
-    if headers.get("server") == "SOS":  # The node has no cluster yet.
-        return Finding.UNKNOWN
-    # Any other response may come from a proxy in front of SOS, such as its error page.
-    is_s3 = "x-amz-id-2" in headers or _S3_DOCUMENT.search(body)
-    return Finding.OTHER_STORE if is_s3 else Finding.NOTHING
+    if "x-amz-id-2" not in headers and not _S3_DOCUMENT.search(body):
+        return Finding.NOTHING  # This may be an admin port, or the error page of a proxy.
+    is_unformed_node = headers.get("server") == "SOS"
+    return Finding.UNKNOWN if is_unformed_node else Finding.OTHER_STORE
