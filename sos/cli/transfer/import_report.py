@@ -95,7 +95,8 @@ def print_text(report: Report, options: Options, *, is_finished: bool) -> None:
         )
     if not options.verify:
         for name, counts in _rows(Counts, report.buckets):
-            click.echo(printable(f"{name}: {_describe_counts(counts, options.dry_run)}"))
+            text = _describe_counts(counts, options.dry_run, is_finished=is_finished)
+            click.echo(printable(f"{name}: {text}"))
     if report.comparisons:
         for name, compared in _rows(ComparisonCounts, report.comparisons):
             click.echo(printable(f"{name}: {_describe_comparison(compared)}"))
@@ -154,8 +155,10 @@ def _describe_problem(problem: Problem) -> str:
     return f"[{problem.kind}] {problem.place}: {problem.message}"
 
 
-def _describe_counts(counts: Counts, is_dry_run: bool) -> str:
+def _describe_counts(counts: Counts, is_dry_run: bool, *, is_finished: bool) -> str:
     verb = "would copy" if is_dry_run else "copied"
+    if not is_finished:  # The node may have stored versions whose outcomes never arrived.
+        verb += " at least"
     text = f"{verb} {format_count(counts.copied, 'version')} ({format_bytes(counts.copied_bytes)})"
     more = {
         "of them delete markers": counts.delete_markers,
