@@ -162,3 +162,26 @@ def test_decrypting_import_opens_nothing_in_aws_mode(stores, tmp_path, mode, alg
 
         assert anonymous_status(target, bucket) == status
         assert ("aws:kms objects" in reported) == (status == 403)
+
+
+@pytest.mark.parametrize("grant", ["policy", "address"])
+def test_grants_stay_withheld_for_an_object_that_the_source_has_deleted(stores, tmp_path, grant):
+    source, target, bucket = stores["aws"], stores["target"], f"deleted-{grant}"
+    publish(source, bucket, grant)
+    by_import(source, target, bucket, tmp_path)
+    s3_client(source.nodes[0]).delete_object(Bucket=bucket, Key="key")
+
+    assert "aws:kms objects" in by_import(source, target, bucket, tmp_path)
+    by_import(source, target, bucket, tmp_path, "--replace=public_access_block", "--replace=policy")
+
+    assert anonymous_status(target, bucket) == 403
+
+
+def test_public_copy_stays_public_after_the_source_deletes_an_object(stores, tmp_path):
+    source, target = stores["aws"], stores["target"]
+    publish(source, "stays-public", algorithm="AES256")
+    by_import(source, target, "stays-public", tmp_path)
+    s3_client(source.nodes[0]).delete_object(Bucket="stays-public", Key="a")
+
+    assert "aws:kms objects" not in by_import(source, target, "stays-public", tmp_path)
+    assert anonymous_status(target, "stays-public") == 200

@@ -112,8 +112,10 @@ class BucketImport:
         with closing(Inventory()) as inventory:
             scan = await self._list(source, inventory, has_target=before is not None)
             if isinstance(source, S3Bucket) and not options.allow_more_open:
+                present = await job.ingest.protection(self._name) if before else None
+                original = protection.description
                 description = await withhold_kms_readers(
-                    source, protection.description, inventory, job.kms_key, options, self._report
+                    source, original, present, inventory, job.kms_key, options, self._report
                 )
                 protection = replace(protection, description=description)
             review = self._review(source, protection, inventory)

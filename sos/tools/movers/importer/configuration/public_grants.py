@@ -73,6 +73,7 @@ async def withhold_unserved(
 async def withhold_kms_readers(
     source: S3Bucket,
     original: BucketProtection,
+    present: BucketProtection | None,
     inventory: Inventory,
     kms_key: KmsKey,
     options: Options,
@@ -80,7 +81,8 @@ async def withhold_kms_readers(
 ) -> BucketProtection:
     """Return ``original`` without the grants that would open its ``aws:kms`` objects here.
 
-    No listing shows the encryption, so this may ask for each version. Raises: S3ClientError.
+    ``present`` describes the bucket in the cluster, if it exists. No listing shows the encryption,
+    so this may ask for each version. Raises: S3ClientError.
     """
     if options.decrypt:  # The copies lose the label that keeps anonymous clients out.
         closed = without_anonymous_readers(original)
@@ -97,12 +99,29 @@ async def withhold_kms_readers(
     versions = (step.version for key in inventory.source_keys() for step in inventory.history(key))
     await for_each(takewhile(lambda _: not key_ids, versions), examine, options.parallel)
     # SOS reports this form of the key's id only in MinIO mode.
-    if not key_ids or (source.settings.is_sos and is_minio_key_id(key_ids[0])):
+    if key_ids and source.settings.is_sos and is_minio_key_id(key_ids[0]):
+        return original
+    if not key_ids and not (present and _guards_former_objects(present, closed, inventory)):
         return original
     aspect, consequence, message = KMS_READERS_WITHHELD
     command = options.command_for(source.name, [aspect, "policy"], allows_more_open=True)
     report.differs(aspect, consequence, f"{message} To add them: {command}")
     return closed
+
+
+def _guards_former_objects(
+    present: BucketProtection, closed: BucketProtection, inventory: Inventory
+) -> bool:
+    """Whether the grants are already withheld, and the copy has versions that the source lacks.
+
+    The source can no longer tell whether those versions have ``aws:kms``.
+    """
+    block = BucketSetting.PUBLIC_ACCESS_BLOCK
+    return (
+        present.documents.get(block) == closed.documents.get(block)
+        and without_anonymous_readers(present) == present
+        and any(any(inventory.surplus(key)) for key in inventory.target_keys())
+    )
 
 
 async def _is_any_served(
