@@ -68,10 +68,21 @@ async def wait_for_unread(sock: socket.socket, count: int, timeout_s: float) -> 
             if own.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) >= count:
                 loop.add_reader(own.fileno(), is_readable.set)
                 async with asyncio.timeout(timeout_s):
-                    await is_readable.wait()
+                    await _wait_while_growing(own, count, is_readable)
         finally:
             loop.remove_reader(own.fileno())
             own.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, 1)
+
+
+async def _wait_while_growing(sock: socket.socket, count: int, is_readable: asyncio.Event) -> None:
+    # The kernel also reports a full receive window as readable, and then widens it. Only a wake-up
+    # without new bytes shows that the count will not be reached.
+    previous = -1
+    await is_readable.wait()
+    while previous < (unread := unread_bytes(sock)) < count:
+        previous = unread
+        is_readable.clear()
+        await is_readable.wait()
 
 
 def receive_into(sock: socket.socket, space: memoryview) -> int:

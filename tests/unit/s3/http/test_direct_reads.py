@@ -181,6 +181,31 @@ def test_client_that_expects_continue_gets_it_before_the_wait(endless_wait):
     uvloop.run(scenario())
 
 
+def test_wake_up_for_a_full_receive_window_does_not_end_the_wait(endless_wait):
+    """Linux reports a socket as readable whenever its window is full, even if it then grows."""
+
+    async def scenario():
+        loop = asyncio.get_running_loop()
+        add_reader = loop.add_reader
+        async with request(LARGE_HEAD, tcp_pair) as (client, body, _):
+
+            def add_reader_and_wake(descriptor, wake):
+                add_reader(descriptor, wake)
+                client.sendall(LARGE_BODY[:1000])
+                loop.call_soon(wake)
+
+            loop.add_reader = add_reader_and_wake
+            waiting = asyncio.create_task(body.wait_for_arrival(MIB))
+            await asyncio.wait([waiting], timeout=0.05)
+            assert not waiting.done(), "a fast client would be read packet by packet"
+            await asyncio.to_thread(client.sendall, LARGE_BODY[1000:])
+
+            assert await waiting
+            assert take(body, MIB) == LARGE_BODY[:MIB]
+
+    uvloop.run(scenario())
+
+
 def test_end_of_the_stream_ends_the_wait(endless_wait):
     async def scenario():
         async with request(LARGE_HEAD, tcp_pair) as (client, body, _):
