@@ -283,7 +283,11 @@ def test_quota(store):
 @pytest.mark.parametrize("offset", [0, 2 * MIB])
 def test_full_disk(store, where, offset):
     nodes = store.nodes[where]
-    with store.probes.fault(nodes, "break_files", "pwrite", "ENOSPC", offset):
+    # A write drops a peer that stalls briefly. That would be a second fault, beside the full disk.
+    with (
+        store.probes.constant(store.nodes[:1], "sos.blob.fanout", "_LAG_GRACE_S", WAIT_S),
+        store.probes.fault(nodes, "break_files", "pwrite", "ENOSPC", offset),
+    ):
         results = store.upload_all()
     assert ("SlowDown" in results) == (len(nodes) > 1)
 
