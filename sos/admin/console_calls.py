@@ -61,7 +61,7 @@ async def _profile(stores: Stores, **login: str) -> JsonObject:
 async def _denials(stores: Stores, asked: object, **login: str) -> JsonObject:
     questions = msgspec.convert(asked, Questions)
     logins = await stores.logins()
-    return {"reasons": await logins.denials(questions, minio_compat=stores.minio_compat, **login)}
+    return {"reasons": await logins.denials(questions, kms_key=stores.buckets.kms_key, **login)}
 
 
 async def _providers(stores: Stores) -> JsonObject:

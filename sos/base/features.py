@@ -67,6 +67,7 @@ LIMITS_BELOW_LEVEL: Final = (
     "dropped, and only the log reports that.",
     "UploadPartCopy, and CopyObject of a multipart object, store the bytes a second time.",
     "Listings, diffs, forks and rollbacks of a snapshot read the history of each temporary file.",
+    "A change to MinIO mode lets public grants cover `aws:kms` objects, as they did in 0.9.0.",
     "A form upload is reported as `ObjectCreated:Put`.",
     "A store that returns to an earlier state reuses version ids and event ids, unless it is a "
     "single node and you run `sos rejoin --moved`.",

@@ -347,6 +347,16 @@ class S3Config(Struct, frozen=True, kw_only=True):
             is_compared=True,
         ),
     ] = True
+    anonymous_kms: Annotated[
+        bool,
+        Option(
+            "--s3-anonymous-kms",
+            parsers.BOOLEAN,
+            "In MinIO mode, let public grants cover `aws:kms` objects even if the store has run "
+            "in AWS mode.",
+            is_compared=True,
+        ),
+    ] = False
     tls_cert: Annotated[
         str,
         Option(

@@ -6,7 +6,15 @@ from typing import Final
 from msgspec import Struct
 
 from sos.base.names.kms_key import KmsKey
-from sos.catalog.schema.model import NOBODY, AccountId, FormationRecord, Stored, VersionNumber
+from sos.catalog.rules.security.aws_mode import kms_key_in
+from sos.catalog.schema.model import (
+    NOBODY,
+    AccountId,
+    FormationRecord,
+    KmsLabel,
+    Stored,
+    VersionNumber,
+)
 from sos.catalog.store.reading.views import View
 from sos.s3.protocol.copy_source import CopySource
 from sos.s3.protocol.encryption import encryption_headers
@@ -49,6 +57,12 @@ class ClusterInfo:
             )
         return self._constants
 
+    def kms_key_for(self, label: KmsLabel | None) -> KmsKey:
+        """Return the key as it applies to an object with ``label``. Raises: Unavailable."""
+        if label is None or not self.kms_key.minio_compat:
+            return self.kms_key
+        return self._catalog.peek(lambda view: kms_key_in(view, self.kms_key))
+
     def canonical_id(self, account: AccountId) -> AccountId:
         """Return an account's canonical id: 64 hex digits, or 32 for the anonymous account."""
         if account == NOBODY:
@@ -72,7 +86,8 @@ class ClusterInfo:
         self, result: Stored, request: EncryptionRequest | None
     ) -> list[tuple[str, str]]:
         """The headers that report how a write was encrypted."""
-        return encryption_headers(result.encryption_mode, result.kms_label, request, self.kms_key)
+        label = result.kms_label
+        return encryption_headers(result.encryption_mode, label, request, self.kms_key_for(label))
 
     def version_header(self, version: VersionNumber) -> tuple[str, str]:
         """The ``x-amz-version-id`` header for ``version``."""

@@ -147,6 +147,7 @@ from sos.catalog.schema.replicas.placement import (
     SetRetiring,
 )
 from sos.catalog.schema.results import Rejection
+from sos.catalog.schema.security.aws_mode import RecordAwsMode
 from sos.catalog.schema.security.identities import ChangeIdentities, DeletedRow, SeenRows
 from sos.catalog.schema.security.identity_tables import ACCESS_KEYS, IDENTITIES
 from sos.catalog.schema.security.master_keys import RewrappedRow
@@ -793,6 +794,7 @@ history_commands = st.one_of(
         EndMirrorLeases, bucket=st.just("b") | buckets, now_ms=numbers, revokes=st.booleans()
     ),
     st.builds(RunSchedule, bucket=st.just("b") | buckets, now_ms=numbers),
+    st.just(RecordAwsMode()),
     st.builds(SkipNumbers, skipped=numbers),
     st.builds(RepairMarks, bucket_id=st.just(2 << 16) | numbers, now_ms=numbers),
     st.builds(

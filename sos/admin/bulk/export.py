@@ -38,9 +38,11 @@ from sos.admin.bulk.snapshot_reader import SnapshotReader
 from sos.admin.bulk.snapshots import ExportSnapshots
 from sos.base.errors import Conflict, Corruption, CorruptRow, Unavailable
 from sos.base.limits import SPIN_UP_S_MAX
+from sos.base.names.kms_key import KmsKey
 from sos.base.reporting.telemetry import log
 from sos.blob.reader import BlobReader
 from sos.catalog.integrity.row_repair import inline_body_error
+from sos.catalog.rules.security.aws_mode import kms_key_in
 from sos.catalog.schema import keys, records
 from sos.catalog.schema.model import BlobId, BlobRecord
 from sos.service.catalog_access.client import CatalogClient
@@ -68,7 +70,7 @@ class ExportRoutes:
         blobs: BlobReader,
         find_original: Callable[[CorruptRow], Awaitable[bytes]],
         minio_settings: dict[str, str],
-        is_minio_mode: bool,
+        kms_key: KmsKey,
     ) -> None:
         """``find_original`` fetches the intact value of an inline body from another member.
 
@@ -80,7 +82,7 @@ class ExportRoutes:
         self._blobs = blobs
         self._find_original = find_original
         self._minio_settings = minio_settings
-        self._is_minio_mode = is_minio_mode
+        self._kms_key = kms_key
 
     def serve(self, server: BulkServer) -> None:
         server.add_route("export.open", self._open)
@@ -103,11 +105,12 @@ class ExportRoutes:
 
     def _source(self) -> dict[str, object]:
         state = self._catalog.link.state
+        kms_key = self._catalog.peek(lambda view: kms_key_in(view, self._kms_key))
         return {
             "cluster_id": state.cluster_id,
             "node": state.node,
             "minio_settings": self._minio_settings,
-            "is_minio_mode": self._is_minio_mode,
+            "is_minio_mode": kms_key.minio_compat,
         }
 
     async def _renew(self, call: BulkCall) -> None:

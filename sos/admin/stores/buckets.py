@@ -57,6 +57,7 @@ from sos.s3.access.buckets import publishing
 from sos.s3.access.buckets.bucket_settings import block_of
 from sos.s3.access.buckets.public_read import PublicAccess, public_access
 from sos.s3.access.buckets.rules_cache import read_rules
+from sos.s3.access.kms import serves_anonymous_clients
 from sos.s3.access.permissions import BucketRules
 from sos.s3.access.policy.context import context_of_time
 from sos.s3.access.reports.exposure import exposure_of
@@ -157,8 +158,10 @@ class Buckets:
         context = context_of_time(self._clock.wall_ms())
         objects = await search_object_acls(self._store, stored.rules, context, rows_max)
         kind, text = exposure_of(stored.rules, stored.public, objects, context)
-        if kind == "public" and stored.row.default_kms_key and not self._s3.minio_compat:
-            text += "; its aws:kms objects need a signed request"
+        if kind == "public" and stored.row.default_kms_key:
+            with self._store.view() as view:
+                if not serves_anonymous_clients(view, self.kms_key):
+                    text += "; its aws:kms objects need a signed request"
         await asyncio.sleep(0)  # Many policies must not delay Raft's heartbeats.
         return replace(stored.row, exposure=kind, exposure_text=text), objects.public_key
 

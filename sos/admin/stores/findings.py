@@ -27,6 +27,7 @@ from sos.catalog.schema.model import BucketRecord, account_number
 from sos.catalog.store.reading.views import View
 from sos.mirror.protection import as_current, current_differences, plan_promotion
 from sos.mirror.skipped import skipped_buckets
+from sos.s3.access.kms import serves_anonymous_clients
 from sos.s3.access.policy.model import PolicyKind
 from sos.s3.access.policy.parser import parse_policy
 from sos.s3.access.policy.trust import open_to_other_customers
@@ -67,7 +68,7 @@ def _checks(view: View, kms_key: KmsKey) -> Iterator[_Check]:
     for policy in (*bucket_policies(view), *identity_policies(view, _KMS_WORD)):
         if _KMS_WORD in policy.text.lower() and not policy.is_trust:
             yield partial(_check_kms_key, policy, kms_key)
-    if kms_key.minio_compat:
+    if serves_anonymous_clients(view, kms_key):
         for row in view.scan_rows(keys.BUCKET, keys.BUCKET):
             yield partial(_check_kms_readers, records.decode_bucket(*row), kms_key)
     for policy in identity_policies(view, "Federated"):
@@ -137,7 +138,6 @@ def _check_kms_key(policy: StoredPolicy, kms_key: KmsKey, _: View) -> Iterator[F
 
 
 def _check_kms_readers(bucket: BucketRecord, kms_key: KmsKey, view: View) -> Iterator[Finding]:
-    """The catalog does not record its former mode, so this cannot tell what was intended."""
     stored = {setting: view.setting(bucket.bucket_id, setting) for setting in ACCESS_SETTINGS}
     access = BucketProtection(bucket=bucket.name).with_documents(stored)
     if without_kms_readers(access, kms_key) != access and may_have_kms_objects(view, bucket):

@@ -23,6 +23,7 @@ from sos.admin.stores.rights import granted_buckets
 from sos.base.errors import Conflict, NotFound, Refusal
 from sos.base.limits import KEY_BYTES_MAX
 from sos.base.names.admin_actions import Admin
+from sos.base.names.kms_key import KmsKey
 from sos.base.timing.clock import Clock, IdSource
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.model import AccountId, BucketRecord
@@ -188,7 +189,7 @@ class ConsoleLogins:
         address: str,
         scheme: str,
         *,
-        minio_compat: bool,
+        kms_key: KmsKey,
     ) -> list[str]:
         """Return why S3 would deny each question's operation, or "" if it might not."""
         context = context_of_connection(
@@ -206,7 +207,7 @@ class ConsoleLogins:
             with self._member.store.view() as view:
                 predictor = Predictor(view, rules, context)
                 if asked.is_anonymous:
-                    is_public = predictor.is_public(target, minio_compat=minio_compat)
+                    is_public = predictor.is_public(target, kms_key)
                     reasons.append("" if is_public else "The object is not public.")
                 else:
                     caller = self._caller(view, access_key, session_token)

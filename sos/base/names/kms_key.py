@@ -24,7 +24,9 @@ class KmsKey(Struct, frozen=True, kw_only=True):
     """The names of the key. There are several only while MinIO's variable lists several keys."""
 
     names: tuple[str, ...] = ("sos",)  # The current name is the last.
-    minio_compat: bool = False  # Responses have MinIO's form of the ARN.
+    # MinIO's rules apply: anonymous clients may use the key, and responses have MinIO's ARN.
+    minio_compat: bool = False
+    ignores_aws_mode: bool = False  # They also apply in a store that has run in AWS mode.
 
     @property
     def name(self) -> str:

@@ -24,7 +24,13 @@ from sos.catalog.rules.mirror import management, rounds, staging  # noqa: F401
 from sos.catalog.rules.objects import imports, invocation, multipart, object, transaction  # noqa: A004, F401
 from sos.catalog.rules.registry import RULES, decide, rule_for
 from sos.catalog.rules.replicas import backups, blob, drops, erasure, placement  # noqa: F401
-from sos.catalog.rules.security import access_keys, identities, master_keys, node_tls  # noqa: F401
+from sos.catalog.rules.security import (  # noqa: F401
+    access_keys,
+    aws_mode,
+    identities,
+    master_keys,
+    node_tls,
+)
 from sos.catalog.rules.view import CatalogView, Decision
 from sos.catalog.schema.command_registry import COMMAND_REGISTRY
 from sos.catalog.schema.commands import Position, RaiseLevel

@@ -98,6 +98,7 @@ The tables are listed below as "name (key): value".
   writes and transactions, kept for an hour.
 - ``digests`` (index): The digest chain at the last 64 multiples of 1,024.
 - ``numbering`` (one row): How many numbers were skipped to keep up with the clock.
+- ``aws_mode`` (one row): The store has run in AWS mode with a master key.
 - ``cluster_encryption`` (one row): The cluster's default encryption.
 - ``node_tls`` (one row): The number and phase of a key rotation. It exists once TLS is required.
 - ``webhooks``, ``webhook_names`` (name; one row): A webhook; the names of all webhooks.

@@ -23,6 +23,7 @@ from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.released import wrappers  # noqa: F401 - it completes COMMAND_FORMS
 from sos.catalog.schema.released.commands import COMMAND_FORMS
 from sos.catalog.schema.released.versions import Registry, Version
+from sos.catalog.schema.security.aws_mode import RecordAwsMode
 from sos.catalog.schema.snapshots.history import RepairMarks
 from sos.catalog.schema.trusted_time import RecordTime
 from sos.shared.since import FROZEN_LEVEL, class_level
@@ -105,6 +106,7 @@ COMMAND_REGISTRY: Final[CommandRegistry[Command]] = CommandRegistry(
     Tagged(27, RecordTime, fenced=False),
     Tagged(28, RepairMarks, fenced=False),
     Tagged(29, RecordMirrorContact, fenced=False),
+    Tagged(96, RecordAwsMode, fenced=False),
     Tagged(97, SkipNumbers, fenced=False),
 )
 assert COMMAND_REGISTRY.encoders.keys() == set(get_args(Command)), "a command lacks its tag"

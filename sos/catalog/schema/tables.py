@@ -32,6 +32,7 @@ from sos.catalog.schema.numbering import Numbering
 from sos.catalog.schema.records import decode_object, encode_object
 from sos.catalog.schema.replicas.placement import PlacementPolicy, RebalancePass, RetirementRecord
 from sos.catalog.schema.rows import RowCodec, unseal_fields
+from sos.catalog.schema.security.aws_mode import AwsMode
 from sos.catalog.schema.security.encryption_default import ClusterEncryption
 from sos.catalog.schema.security.master_keys import MasterKeyState
 from sos.catalog.schema.security.node_tls import NodeTlsRecord
@@ -168,6 +169,10 @@ TRUSTED_TIME: Final[Table[None, TrustedTime]] = declare_table(
 # This table has one row once the leader has skipped numbers.
 NUMBERING: Final[Table[None, Numbering]] = declare_table(
     0x5A, "numbering", Numbering, lives.BOOKKEEPING, secret=None, tag=252, key=state_key
+)
+# This table has one row once the store has run in AWS mode with a master key.
+AWS_MODE: Final[Table[None, AwsMode]] = declare_table(
+    0x5B, "aws_mode", AwsMode, lives.BOOKKEEPING, secret=None, tag=253, key=state_key
 )
 # This table has a row while SSE-S3 is the default in every bucket.
 CLUSTER_ENCRYPTION: Final[Table[None, ClusterEncryption]] = declare_table(

@@ -58,7 +58,7 @@ def open_bulk(
         blobs=gateway.blob_reader,
         find_original=gateway.peer_rows.find_original,
         minio_settings=_minio_settings(gateway.config),
-        is_minio_mode=gateway.config.s3.compat == "minio",
+        kms_key=s3_settings(gateway.config).kms_key,
     ).serve(server)
     buckets = BucketImports(services.buckets, services.clock, s3_settings(gateway.config))
     IngestRoutes(services, buckets).serve(server)

@@ -55,6 +55,7 @@ from sos.cluster.peers.drive_scrape import DriveScrape
 from sos.cluster.peers.messages import Compared, Comparison
 from sos.cluster.peers.state import PeerState
 from sos.cluster.reporting.member_status import member_views
+from sos.cluster.requests.aws_mode import AwsModeRecorder
 from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.requests.feed_notifier import FeedNotifier
 from sos.cluster.requests.number_skips import NumberSkips
@@ -257,6 +258,7 @@ def _build_consensus(
     )
     trusted_clock.update()  # The gateways must not date a write before they know the time.
     skips = NumberSkips(store, clock, given.ids)
+    mode = AwsModeRecorder(store, given.config)
     proposer = Proposer(
         raft,
         clock=clock,
@@ -264,7 +266,7 @@ def _build_consensus(
         applied_level=feature_gate.applied_level,
         supported_level=feature_gate.supported_level,
         is_level_uncertain=feature_gate.is_uncertain,
-        first_rows=partial(_first_rows, trusted_clock, skips, raft, given.ids),
+        first_rows=partial(_first_rows, trusted_clock, skips, mode, raft, given.ids),
     )
     core_proposals = CoreProposals(
         proposer,
@@ -336,12 +338,21 @@ def _clocks_ms(
 
 
 def _first_rows(
-    trusted_clock: TrustedClock, skips: NumberSkips, raft: RaftNode, ids: IdSource
+    trusted_clock: TrustedClock,
+    skips: NumberSkips,
+    mode: AwsModeRecorder,
+    raft: RaftNode,
+    ids: IdSource,
 ) -> list[Row]:
     """Return the operations that the leader's next entry must begin with."""
+    commands = (
+        skips.command_for_entry(raft.term),
+        trusted_clock.record_for_entry(),
+        mode.command_for_entry(),
+    )
     return [
         (ids.random_bytes(ID_BYTES), raft.applied_index, encode_command(first))
-        for first in (skips.command_for_entry(raft.term), trusted_clock.record_for_entry())
+        for first in commands
         if first is not None
     ]
 

@@ -22,6 +22,10 @@ def s3_settings(config: Config) -> S3Settings:
         console_url=config.s3.console_url,
         # The brackets of an IPv6 address are no pattern.
         cors_origins=tuple(origin.replace("[", "[[]") for origin in config.s3.cors_origins),
-        kms_key=KmsKey(names=config.s3.kms_key_names, minio_compat=config.s3.compat == "minio"),
+        kms_key=KmsKey(
+            names=config.s3.kms_key_names,
+            minio_compat=config.s3.compat == "minio",
+            ignores_aws_mode=config.s3.anonymous_kms,
+        ),
         holds_early_requests=config.provisioning is not None,
     )

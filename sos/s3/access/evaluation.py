@@ -62,7 +62,6 @@ from sos.s3.access.kms import (
     KmsUse,
     check_fork,
     check_kms,
-    is_closed_to,
     label_in,
     label_of_write,
     needs_decryption,
@@ -251,19 +250,24 @@ class Evaluator:
 
     def check_kms(self, use: KmsUse) -> None:
         """Check that the caller may use the KMS key in this way. Raises: NotAllowed."""
-        self._check_is_signed()
+        self._check_is_signed(use.label)
         if self.principal.kms_denies:
             check_kms(self.principal, use, self._read_context(), self._shared.kms_key)
 
-    def _check_is_signed(self) -> None:
-        if is_closed_to(self.principal, minio_compat=self._shared.minio_compat):
-            message = "Access Denied: an aws:kms object needs a signed request."
-            raise NotAllowed(AccessDenied(message=message))
+    def _check_is_signed(self, label: KmsLabel) -> None:
+        if self.principal.account != NOBODY:
+            return
+        message = "Access Denied: an aws:kms object needs a signed request."
+        if self._shared.kms_key.minio_compat:
+            if self._shared.cluster.kms_key_for(label).minio_compat:
+                return
+            message += " The store has run in AWS mode, and --s3-anonymous-kms is not set."
+        raise NotAllowed(AccessDenied(message=message))
 
     def _check_kms_read(self, bucket: BucketRecord, key: str, label: KmsLabel | None) -> None:
         if label is None or not isinstance(self._operation, _OBJECT_READS):
             return
-        self._check_is_signed()
+        self._check_is_signed(label)
         if needs_decryption(self._operation):
             self.check_kms(KmsUse(DECRYPT, bucket.name, key, label))
 

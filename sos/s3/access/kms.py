@@ -1,7 +1,7 @@
 """Decides who may use the store's KMS key, and so read or write ``aws:kms`` objects. Pure.
 
 The key has no policy of its own, so a use needs no grant. A Deny in the caller's policies refuses
-it, and outside MinIO mode an anonymous caller has no use of the key. A bucket policy covers only
+it, and only under MinIO's rules may an anonymous caller use the key. A bucket policy covers only
 its bucket. The actions of each operation are those of the S3 API reference.
 """
 
@@ -13,7 +13,8 @@ from msgspec import Struct
 
 from sos.base.errors import NotAllowed
 from sos.base.names.kms_key import KmsKey
-from sos.catalog.schema.model import NOBODY, BucketRecord, Encryption, KmsLabel
+from sos.catalog.rules.security.aws_mode import kms_key_in
+from sos.catalog.schema.model import BucketRecord, Encryption, KmsLabel
 from sos.catalog.schema.security.condition_keys import RESOURCE_ACCOUNT_KEYS
 from sos.s3.access.actions import GET
 from sos.s3.access.decisions import Decision, Grant, decision_of
@@ -87,9 +88,9 @@ def check_kms(
         raise NotAllowed(AccessDenied(message=message))
 
 
-def is_closed_to(principal: Principal, *, minio_compat: bool) -> bool:
-    """Whether ``principal`` has no access to any ``aws:kms`` object, because it is anonymous."""
-    return principal.account == NOBODY and not minio_compat
+def serves_anonymous_clients(view: View, kms_key: KmsKey) -> bool:
+    """Whether public grants cover the ``aws:kms`` objects of this store."""
+    return kms_key_in(view, kms_key).minio_compat
 
 
 def kms_limits(principal: Principal) -> list[str]:

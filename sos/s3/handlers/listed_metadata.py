@@ -138,7 +138,10 @@ class ListedMetadata:
         metadata = minio_metadata(record.headers)
         if encryption is not None:
             headers = encryption_headers(
-                encryption.mode, encryption.kms_label, None, self._cluster.kms_key
+                encryption.mode,
+                encryption.kms_label,
+                None,
+                self._cluster.kms_key_for(encryption.kms_label),
             )
             metadata |= {name.title(): text for name, text in headers}
         if listed.lock is not None:

@@ -119,7 +119,10 @@ class MultipartHandlers:
             raise self._rejected(result, exchange, target)
         headers = abort_headers(result.expiry)
         headers += encryption_headers(
-            mode_of(encryption), kms_label_of(encryption), encryption, self._cluster.kms_key
+            mode_of(encryption),
+            kms_label_of(encryption),
+            encryption,
+            self._cluster.kms_key_for(kms_label_of(encryption)),
         )
         if operation.algorithm is not None:
             kind = COMPOSITE if operation.composite else FULL_OBJECT

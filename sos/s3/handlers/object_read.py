@@ -257,7 +257,7 @@ def plan_read(
             record.encryption.mode,
             record.encryption.kms_label,
             operation.customer_key,
-            cluster.kms_key,
+            cluster.kms_key_for(record.encryption.kms_label),
         )
     if found.expiry is not None:
         headers += expiration_headers(found.expiry)

@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
+from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.history.reads import bucket_at
 from sos.catalog.rules.history.website_pin import document_key, pinned_snapshot, website_of
 from sos.catalog.schema.buckets.website import Website
@@ -13,7 +14,7 @@ from sos.catalog.store.reading.views import View
 from sos.s3.access.actions import GET, LIST, Permission
 from sos.s3.access.buckets.rules_cache import read_rules
 from sos.s3.access.history.past_objects import later_states, without_old_acl
-from sos.s3.access.kms import is_closed_to, label_in
+from sos.s3.access.kms import label_in, serves_anonymous_clients
 from sos.s3.access.permissions import BucketRules, decide_s3, may_list_key
 from sos.s3.access.policy.context import CONNECTION_KEYS, context_of_object
 from sos.s3.auth.caller import ANONYMOUS_CALLER
@@ -55,7 +56,7 @@ async def website_status(exchange: Exchange, name: str, settings: S3Settings) ->
             key: text for key, text in access.context_for(rules).items() if key in CONNECTION_KEYS
         }
         context |= context_of_client(exchange.client.address, settings.scheme)
-        problems = _problems(view, bucket, site, rules, context, minio_compat=settings.minio_compat)
+        problems = _problems(view, bucket, site, rules, context, settings.kms_key)
         found = list(dict.fromkeys(problems))
         may_list = access.allows(LIST) and not exchange.caller.key.prefixes
         if not (may_list and access.allows("s3:getbucketpolicy")):
@@ -89,8 +90,7 @@ def _problems(
     site: Website,
     rules: BucketRules,
     context: Mapping[str, str],
-    *,
-    minio_compat: bool,
+    kms_key: KmsKey,
 ) -> Iterator[_Problem]:
     snapshot = pinned_snapshot(view, bucket, site.pin) if site.pin else None
     if site.pin and not snapshot:
@@ -120,7 +120,7 @@ def _problems(
         elif record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
             message = f"visitors lack the SSE-C key of {key!r}: {remedy}, without SSE-C"
             yield _Problem("customer_key", message, blocks_front_page=key == front)
-        elif label_in(record.encryption) and is_closed_to(visitor, minio_compat=minio_compat):
+        elif label_in(record.encryption) and not serves_anonymous_clients(view, kms_key):
             message = f"visitors may not read the aws:kms object {key!r}: {remedy}, with AES256"
             yield _Problem("kms_key", message, blocks_front_page=key == front)
         states = [without_old_acl(visitor, rules, record) if snapshot and record else record]

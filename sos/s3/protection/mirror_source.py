@@ -6,6 +6,7 @@ from itertools import islice
 from typing import Final
 
 from sos.base.names.kms_key import KmsKey
+from sos.catalog.rules.security.aws_mode import kms_key_in
 from sos.catalog.rules.security.identity_reader import IdentityReader
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.fields import NUMBER_MAX
@@ -62,7 +63,8 @@ def describe_source(
         sides = MirrorProtection(rows, bucket, mirror)
         protection = sides.completed(sides.promoted())
     else:
-        protection = replace(describe(rows, bucket), is_minio_mode=kms_key.minio_compat)
+        is_minio_mode = kms_key_in(rows, kms_key).minio_compat
+        protection = replace(describe(rows, bucket), is_minio_mode=is_minio_mode)
     users = None
     rights = None
     sessions = b""

@@ -12,7 +12,7 @@ from sos.catalog.schema.buckets.website import Website
 from sos.catalog.schema.model import BucketRecord, EncryptionMode
 from sos.catalog.store.reading.views import View
 from sos.s3.access.evaluation import Evaluator, SharedState
-from sos.s3.access.kms import is_closed_to
+from sos.s3.access.kms import label_in, serves_anonymous_clients
 from sos.s3.auth.caller import ANONYMOUS_CALLER
 from sos.s3.errors import AccessDenied, NoSuchKey, NoSuchWebsiteConfiguration, S3Error
 from sos.s3.exchange import Response
@@ -54,9 +54,6 @@ class PageFinder:
         self._lookups = services.sessions.catalog.lookups
         # As in MinIO mode, a visitor who may read a key also learns that it is missing.
         self._shared = replace(shared, minio_compat=True)
-        self._withholds_kms = is_closed_to(
-            ANONYMOUS_CALLER.principal, minio_compat=shared.minio_compat
-        )
         self._position = (0, 0)
         self._releases: dict[str, Release] = {}  # valid only at ``_position``
 
@@ -139,6 +136,6 @@ class PageFinder:
             return NoSuchKey(key)
         if record.encryption and record.encryption.mode is EncryptionMode.SSE_C:
             return AccessDenied()  # A visitor cannot send the SSE-C key.
-        if record.encryption and record.encryption.kms_label and self._withholds_kms:
+        if label_in(record.encryption) and not serves_anonymous_clients(view, self._shared.kms_key):
             return AccessDenied()
         return Page(operation, self._reader.locate(view, record), release.site.pin is not None)

@@ -12,6 +12,7 @@ import urllib3
 from botocore.config import Config
 
 from sos.base.features import LEVEL_TRUSTED_TIME
+from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.commands import AdoptMasterKey, RaiseLevel, SetDefaultEncryption
 from sos.catalog.schema.security.identities import IdentityKind
 from sos.config.master_key import MasterKeys
@@ -389,7 +390,8 @@ def test_deny_holds_in_every_kind_of_policy(site, bucket):
 
 @pytest.mark.parametrize("is_minio", [False, True])
 def test_anonymous_caller_needs_minio_mode(tmp_path, is_minio):
-    with running(tmp_path, minio_compat=is_minio) as site:
+    kms_key = KmsKey(minio_compat=is_minio)
+    with running(tmp_path, minio_compat=is_minio, kms_key=kms_key) as site:
         bucket = Secrets(site.endpoint)
         with bucket.owner, bucket.guest:
             bucket.allow("s3:GetObject", "s3:PutObject", Principal="*")
@@ -399,7 +401,7 @@ def test_anonymous_caller_needs_minio_mode(tmp_path, is_minio):
             with site.endpoint.store.view() as view:
                 predictor = Predictor(view, RulesCache(), {})
                 target = Target(bucket.name, "kms")
-                assert predictor.is_public(target, minio_compat=is_minio) is is_minio
+                assert predictor.is_public(target, kms_key) is is_minio
             assert [bucket.anonymous("PUT", "new", sse) for sse in (KMS, SSE_S3)] == [status, 200]
             bucket.set_default("aws:kms")
             assert bucket.anonymous("PUT", "new") == status

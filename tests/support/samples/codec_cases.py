@@ -54,6 +54,7 @@ from sos.catalog.schema.model import (
 )
 from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.results import MemberReplicas
+from sos.catalog.schema.security.aws_mode import RecordAwsMode
 from sos.catalog.schema.snapshots.history import KeyHistory, RepairMarks
 from sos.catalog.schema.snapshots.history_tables import (
     IMAGE_KEYS,
@@ -460,6 +461,7 @@ ALL_COMMANDS |= {
     "record_time": RecordTime(
         time=TrustedTime(trusted_ms=9, revision=2, jumps=(ClockJump(8, -7, 6),)), if_revision=1
     ),
+    "record_aws_mode": RecordAwsMode(),
     "skip_numbers": SkipNumbers(skipped=1 << 40),
     "repair_marks": RepairMarks(bucket_id=2, now_ms=9),
     "record_conversion": RecordConversion(bucket="bucket"),

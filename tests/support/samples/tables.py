@@ -13,6 +13,7 @@ from sos.catalog.schema.model import StoredHeaders
 from sos.catalog.schema.numbering import Numbering
 from sos.catalog.schema.replicas import drop_tables, erasure, erasure_tables, holder_sets, placement
 from sos.catalog.schema.security import identities, identity_tables
+from sos.catalog.schema.security.aws_mode import AwsMode
 from sos.catalog.schema.security.encryption_default import ClusterEncryption
 from sos.catalog.schema.security.identities import SessionEnding
 from sos.catalog.schema.security.master_keys import MasterKeyState
@@ -71,6 +72,7 @@ TABLE_ROWS = {
             last=backups.CompletedBackup(finished_ms=4, index=5, size_bytes=6),
         ),
     ),
+    "aws_mode": (tables.AWS_MODE, None, AwsMode(since_index=5)),
     "numbering": (tables.NUMBERING, None, Numbering(skipped=1 << 40, lead=7)),
     "trusted_time": (
         tables.TRUSTED_TIME,

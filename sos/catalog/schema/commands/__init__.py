@@ -106,6 +106,7 @@ from sos.catalog.schema.numbering import SkipNumbers
 from sos.catalog.schema.replicas.drops import DropCommand
 from sos.catalog.schema.replicas.erasure import ErasureCommand
 from sos.catalog.schema.replicas.placement import PlacementCommand, RecordRebalance
+from sos.catalog.schema.security.aws_mode import RecordAwsMode
 from sos.catalog.schema.security.identities import ChangeIdentities
 from sos.catalog.schema.snapshots.bucket_tasks import TaskCommand
 from sos.catalog.schema.snapshots.history import HistoryCommand
@@ -190,6 +191,7 @@ Command = (
     | RaiseGcWatermark
     | RaiseLevel
     | SkipNumbers
+    | RecordAwsMode
     | RequireTls
     | AdvanceKeyRotation
     | BeginHold

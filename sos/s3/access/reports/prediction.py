@@ -10,13 +10,14 @@ from copy import replace
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+from sos.base.names.kms_key import KmsKey
 from sos.catalog.schema.model import AccessKeyRecord, ObjectRecord
 from sos.catalog.schema.security.condition_keys import ABSENT_KEYS
 from sos.catalog.store.reading.views import View
 from sos.s3.access.actions import DELETE, GET, Permission
 from sos.s3.access.buckets.rules_cache import RulesCache
 from sos.s3.access.decisions import Decision, decide
-from sos.s3.access.kms import is_closed_to, label_in
+from sos.s3.access.kms import label_in, serves_anonymous_clients
 from sos.s3.access.limited_keys import KeyLimitExceeded, check_target, needs_admin
 from sos.s3.access.permissions import CONTENT_ACTIONS, BucketRules, decide_s3, may
 from sos.s3.access.policy.context import context_of_object
@@ -139,7 +140,7 @@ class Predictor:
             return "This bucket is a mirror, and is read-only until `sos mirror promote`."
         return ""
 
-    def is_public(self, target: Target, *, minio_compat: bool) -> bool:
+    def is_public(self, target: Target, kms_key: KmsKey) -> bool:
         """Whether a plain GET without credentials would return the object."""
         bucket = self._view.bucket(target.bucket)
         if bucket is None or not (key := bucket.stored_key(target.key)):
@@ -148,7 +149,7 @@ class Predictor:
         if record is None or record.is_marker:
             return False
         visitor = ANONYMOUS_CALLER.principal
-        if label_in(record.encryption) and is_closed_to(visitor, minio_compat=minio_compat):
+        if label_in(record.encryption) and not serves_anonymous_clients(self._view, kms_key):
             return False
         rules = self._rules.of(self._view, bucket)
         permission = Permission(GET, target.bucket, key)

@@ -50,7 +50,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     # without ``MINIO_``. A value that may hold a secret is "". The CORS origins may also come
     # from their variable.
     minio_settings: dict[str, str] = {}
-    is_minio_mode: bool = False  # The node is known to have run with --s3-compat minio.
+    is_minio_mode: bool = False  # MinIO's rules for aws:kms are known to have applied.
 
     @property
     def files(self) -> list[str]:

@@ -98,7 +98,7 @@ async def withhold_kms_readers(
 
     versions = (step.version for key in inventory.source_keys() for step in inventory.history(key))
     await for_each(takewhile(lambda _: not key_ids, versions), examine, options.parallel)
-    # SOS reports this form of the key's id only in MinIO mode.
+    # SOS reports this form of the key's id only where public grants cover such objects.
     if key_ids and source.settings.is_sos and is_minio_key_id(key_ids[0]):
         return original
     if not key_ids and not (present and _guards_former_objects(present, closed, inventory)):
