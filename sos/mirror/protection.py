@@ -10,6 +10,7 @@ from msgspec import Struct
 from sos.base.names.kms_key import KmsKey
 from sos.catalog.rules.buckets.leading_slash import copy_slash_obstacle, identities_deny_slash
 from sos.catalog.rules.mirror.settings import basis_of
+from sos.catalog.rules.security.aws_mode import kms_key_in
 from sos.catalog.schema.buckets.bucket_aspects import ACCESS_SETTINGS, MIRRORED_SETTINGS, SETTINGS
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.mirroring.mirrors import Handover, MirrorAccess, MirrorRecord, SourceState
@@ -22,7 +23,13 @@ from sos.s3.access.buckets.public_read import public_access
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.access.reports.exposure import exposure_of_settings
 from sos.s3.protection.comparison import compare, missing_statements
-from sos.s3.protection.kms import KMS_READERS_WITHHELD, may_have_kms_objects, without_kms_readers
+from sos.s3.protection.kms import (
+    KMS_READERS_REFUSED,
+    KMS_READERS_WITHHELD,
+    may_have_kms_objects,
+    refuses_kms_readers,
+    without_kms_readers,
+)
 from sos.s3.protection.merging import with_denies
 from sos.s3.protection.mirror_source import USERS_MAX, may_have_object_acls, users_of
 from sos.s3.protection.mirrors import (
@@ -116,13 +123,17 @@ def plan_promotion(
     if present:
         source = protection_of(present, mirror.bucket)
         promoted, steps = without_withdrawn_grants(promoted, source=source, own=sides.lasting)
-    closed = without_kms_readers(promoted, kms_key) if kms_key else promoted
-    withheld = []
-    if closed != promoted and may_have_kms_objects(view, sides.bucket):
-        promoted = closed
-        withheld = in_bucket(mirror.bucket, [KMS_READERS_WITHHELD])
+    of_kms: list[AspectDifference] = []
+    if kms_key:
+        kms_key = kms_key_in(view, kms_key)
+        closed = without_kms_readers(promoted, kms_key)
+        is_refused = promoted.is_minio_mode and refuses_kms_readers(promoted, kms_key)
+        if (is_refused or closed != promoted) and may_have_kms_objects(view, sides.bucket):
+            promoted = closed
+            of_kms = [KMS_READERS_REFUSED if is_refused else KMS_READERS_WITHHELD]
     plan = _plan(sides, promoted, present, kms_key)
-    return replace(plan, changes=plan.changes + steps, differences=plan.differences + withheld)
+    differences = plan.differences + in_bucket(mirror.bucket, of_kms)
+    return replace(plan, changes=plan.changes + steps, differences=differences)
 
 
 def plan_removal(view: RowReader, mirror: MirrorRecord) -> Plan:

@@ -68,7 +68,7 @@ def _checks(view: View, kms_key: KmsKey) -> Iterator[_Check]:
     for policy in (*bucket_policies(view), *identity_policies(view, _KMS_WORD)):
         if _KMS_WORD in policy.text.lower() and not policy.is_trust:
             yield partial(_check_kms_key, policy, kms_key)
-    if serves_anonymous_clients(view, kms_key):
+    if kms_key.minio_compat:
         for row in view.scan_rows(keys.BUCKET, keys.BUCKET):
             yield partial(_check_kms_readers, records.decode_bucket(*row), kms_key)
     for policy in identity_policies(view, "Federated"):
@@ -140,7 +140,18 @@ def _check_kms_key(policy: StoredPolicy, kms_key: KmsKey, _: View) -> Iterator[F
 def _check_kms_readers(bucket: BucketRecord, kms_key: KmsKey, view: View) -> Iterator[Finding]:
     stored = {setting: view.setting(bucket.bucket_id, setting) for setting in ACCESS_SETTINGS}
     access = BucketProtection(bucket=bucket.name).with_documents(stored)
-    if without_kms_readers(access, kms_key) != access and may_have_kms_objects(view, bucket):
+    if without_kms_readers(access, kms_key) == access or not may_have_kms_objects(view, bucket):
+        return
+    if not serves_anonymous_clients(view, kms_key):
+        yield Finding(
+            severity=Severity.NOTE,
+            runbook=Runbook.CLOSED_KMS_OBJECTS,
+            what=f"the store has run in AWS mode, so no public policy or ACL in {bucket.name} "
+            "opens its aws:kms objects",
+            do="nothing, unless anonymous clients should read them in every public bucket; then "
+            "restart each node with --s3-anonymous-kms true",
+        )
+    else:
         yield Finding(
             severity=Severity.NOTE,
             runbook=Runbook.PUBLIC_KMS_OBJECTS,

@@ -8,7 +8,7 @@ import click
 from msgspec.structs import asdict
 
 from sos.base.errors import SosError
-from sos.base.features import LEVEL_SNAPSHOTS
+from sos.base.features import LEVEL_SAFE_DEFAULTS, LEVEL_SNAPSHOTS
 from sos.base.names.kms_key import MASTER_KEY_SETTING
 from sos.base.names.snapshot_names import history_note
 from sos.base.reporting.log_text import printable
@@ -120,9 +120,10 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
     if minio_user is None:
         flags = [word for path in node.blob_dirs for word in ("--blob-dir", path)]
         flags += ["--listen", node.listen] if node.listen else []
+        flags += ["--s3-compat", "minio"] if manifest.is_minio_mode else []
         yield f"\n  sos serve {join_words([*(node.drives or [node.data]), *flags])}\n"
         # A backup does not record the command that served the original.
-        yield "If the original ran in MinIO mode, set its MINIO_* variables and instead run:"
+        yield "If `sos minio server` ran the original, set its MINIO_* variables and instead run:"
     yield from _describe_minio_start(node, minio_user)
     if node.drives:
         ports = "--address and --console-address"
@@ -133,6 +134,12 @@ def _describe_node(manifest: Manifest, node: RestoredNode, minio_user: str | Non
         needed = " and ".join(manifest.master_key_ids)
         setting = MASTER_KEY_SETTING if minio_user is None else "MINIO_KMS_SECRET_KEY"
         yield f"The node starts only with master key {needed} in {setting}."
+        if manifest.feature_level < LEVEL_SAFE_DEFAULTS and not manifest.is_minio_mode:
+            yield (
+                "MinIO mode would serve the aws:kms objects of public buckets to anonymous "
+                "clients. If the original refused them, first start the store in AWS mode and run "
+                "`sos cluster raise-level`."
+            )
     if node.has_root_keys_file:
         yield f"The keys are those of the backup. The root keys are in {node.data}/root-keys."
     else:

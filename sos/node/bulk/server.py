@@ -15,6 +15,7 @@ from sos.admin.bulk.snapshots import ExportSnapshots
 from sos.base import wire
 from sos.base.errors import NotFound
 from sos.base.names.bucket_names import check_bucket_name
+from sos.catalog.rules.security.aws_mode import kms_key_in
 from sos.catalog.schema.mirroring.mirror_tables import MIRRORS
 from sos.catalog.schema.security.master_keys import with_plain_secret
 from sos.catalog.schema.tables import CONVERSIONS
@@ -79,7 +80,9 @@ def _minio_settings(config: Config) -> dict[str, str]:
 
 
 async def _name_kms_key(gateway: Gateway, call: BulkCall) -> None:
-    await call.send_message([encode(s3_settings(gateway.config).kms_key)])
+    configured = s3_settings(gateway.config).kms_key
+    kms_key = await gateway.access.read(lambda view: kms_key_in(view, configured))
+    await call.send_message([encode(kms_key)])
 
 
 async def _is_converted(gateway: Gateway, call: BulkCall) -> None:

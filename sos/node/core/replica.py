@@ -12,6 +12,7 @@ from sos.base.timing.clock import Clock
 from sos.catalog.schema.model import NodeId
 from sos.cluster.inbox import Inbox
 from sos.cluster.local_member import LocalMember
+from sos.cluster.master_keys.aws_mode import AwsModeRecorder
 from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.peers.messages import LogEnd
 from sos.cluster.peers.state import ApplyBacklog
@@ -38,6 +39,7 @@ class Replica:
     clock: Clock
     root_key: RootKeySync
     master_key: MasterKeyRotation
+    aws_mode: AwsModeRecorder
     first_readiness: FirstReadiness
     epoch_fence: EpochFence
     member_list: MemberListWatcher
@@ -78,6 +80,7 @@ class Replica:
             self.member.consensus.ticker.repeat(task.period_s, task.run)
         self.gateway_state.publish()
         self.master_key.start()
+        self.aws_mode.start()
         self.first_readiness.start()
         self.usage_recorder.start()
         on_migrated()
@@ -101,6 +104,7 @@ class Replica:
             self._migrating.cancel()
         self.root_key.stop()
         self.master_key.stop()
+        self.aws_mode.stop()
         self.first_readiness.stop()
         self.member.consensus.ticker.stop()
         await self.member.storage.compaction.wait()

@@ -33,6 +33,7 @@ from sos.cluster.local_member import (
     Membership,
     Replication,
 )
+from sos.cluster.master_keys.aws_mode import AwsModeRecorder
 from sos.cluster.master_keys.command_runs import KeyCommandRuns
 from sos.cluster.master_keys.rotation import MasterKeyRotation
 from sos.cluster.membership.discovery import PeerDiscovery
@@ -55,7 +56,6 @@ from sos.cluster.peers.drive_scrape import DriveScrape
 from sos.cluster.peers.messages import Compared, Comparison
 from sos.cluster.peers.state import PeerState
 from sos.cluster.reporting.member_status import member_views
-from sos.cluster.requests.aws_mode import AwsModeRecorder
 from sos.cluster.requests.feature_gate import FeatureGate
 from sos.cluster.requests.feed_notifier import FeedNotifier
 from sos.cluster.requests.number_skips import NumberSkips
@@ -258,7 +258,6 @@ def _build_consensus(
     )
     trusted_clock.update()  # The gateways must not date a write before they know the time.
     skips = NumberSkips(store, clock, given.ids)
-    mode = AwsModeRecorder(store, given.config)
     proposer = Proposer(
         raft,
         clock=clock,
@@ -266,7 +265,7 @@ def _build_consensus(
         applied_level=feature_gate.applied_level,
         supported_level=feature_gate.supported_level,
         is_level_uncertain=feature_gate.is_uncertain,
-        first_rows=partial(_first_rows, trusted_clock, skips, mode, raft, given.ids),
+        first_rows=partial(_first_rows, trusted_clock, skips, raft, given.ids),
     )
     core_proposals = CoreProposals(
         proposer,
@@ -338,21 +337,12 @@ def _clocks_ms(
 
 
 def _first_rows(
-    trusted_clock: TrustedClock,
-    skips: NumberSkips,
-    mode: AwsModeRecorder,
-    raft: RaftNode,
-    ids: IdSource,
+    trusted_clock: TrustedClock, skips: NumberSkips, raft: RaftNode, ids: IdSource
 ) -> list[Row]:
     """Return the operations that the leader's next entry must begin with."""
-    commands = (
-        skips.command_for_entry(raft.term),
-        trusted_clock.record_for_entry(),
-        mode.command_for_entry(),
-    )
     return [
         (ids.random_bytes(ID_BYTES), raft.applied_index, encode_command(first))
-        for first in commands
+        for first in (skips.command_for_entry(raft.term), trusted_clock.record_for_entry())
         if first is not None
     ]
 
@@ -568,6 +558,7 @@ def _build_drivers(
         clock=clock,
         root_key=root_key,
         master_key=MasterKeyRotation(member, clock, key_commands),
+        aws_mode=AwsModeRecorder(member, config),
         first_readiness=FirstReadiness(
             member,
             config=config,

@@ -33,6 +33,12 @@ KMS_READERS_WITHHELD: Final[AspectDifference] = (
     "Public grants are withheld, because anonymous clients could read aws:kms objects that the "
     "source may refuse them. MinIO mode serves such objects, and any mode serves decrypted copies.",
 )
+KMS_READERS_REFUSED: Final[AspectDifference] = (
+    "policy",
+    Consequence.STRICTER,
+    "The policy lets anonymous clients read, but unlike the source, this store refuses them any "
+    "aws:kms objects. Only MinIO mode serves those, and after AWS mode needs --s3-anonymous-kms.",
+)
 
 
 def kms_default(protection: BucketProtection) -> BucketEncryption | None:
@@ -69,6 +75,14 @@ def without_anonymous_readers(protection: BucketProtection) -> BucketProtection:
     if block != stated:
         settings[BucketSetting.PUBLIC_ACCESS_BLOCK.value] = pack_block(block)
     return replace(protection, settings=tuple(sorted(settings.items())))
+
+
+def refuses_kms_readers(copy: BucketProtection, kms_key: KmsKey) -> bool:
+    """Whether a policy that would open ``aws:kms`` objects at MinIO does not in this store."""
+    if kms_key.minio_compat:
+        return False
+    is_restricted = block_of(copy.documents.get(BucketSetting.PUBLIC_ACCESS_BLOCK)).restrict
+    return not is_restricted and any(map(_lets_anyone_read, policy_statements(copy)))
 
 
 def _lets_anyone_read(statement: Statement) -> bool:

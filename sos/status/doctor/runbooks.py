@@ -63,6 +63,7 @@ class Runbook(Enum):
     MISTYPED_DENY = "deny-can-never-match"
     OTHER_KMS_KEY = "policy-requires-another-kms-key"
     PUBLIC_KMS_OBJECTS = "kms-objects-are-public"
+    CLOSED_KMS_OBJECTS = "kms-objects-stay-closed"
     WIDE_TRUST = "trust-policy-is-too-wide"
     CONVERTED_KEYS = "converted-keys-were-locked-out"
     PROTECTION_UNCHECKED = "protection-was-not-checked"

@@ -1,6 +1,7 @@
 """A change to MinIO mode does not open the aws:kms objects that AWS mode has kept closed."""
 
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 import urllib3
@@ -10,13 +11,15 @@ from tests.support.cluster.anonymous_kms import (
     by_import,
     by_promotion,
     by_restore,
+    kms_findings,
     open_kms_findings,
     publish,
 )
 from tests.support.cluster.drives import Machine
 from tests.support.cluster.nodes import MASTER_KEY, Cluster, free_ports
+from tests.support.cluster.objects import until
 from tests.support.cluster.operator import http_status, s3_client
-from tests.support.cluster.restores import back_up, sos_json
+from tests.support.cluster.restores import back_up, sos, sos_json
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -64,6 +67,7 @@ def test_objects_stay_closed_on_every_node_until_the_operator_opens_them(tmp_pat
         assert b"--s3-anonymous-kms" in refusal.data
         signed = s3_client(store.nodes[0]).get_object(Bucket="policy", Key="key")
         assert signed["Body"].read() == b"text"
+        assert len(kms_findings(store, "kms-objects-stay-closed")) == len(buckets)
         assert not open_kms_findings(store)
 
         restart(store, SOS_S3_ANONYMOUS_KMS="true")
@@ -117,3 +121,53 @@ def test_copies_from_a_changed_store_stay_closed(tmp_path):
         for bucket, copy in copies.items():
             assert "aws:kms objects" in copy(source, target, bucket, tmp_path)
             assert anonymous_status(target, bucket) == 403
+
+
+@pytest.mark.parametrize("mode", ["aws", "minio"])
+def test_copies_into_a_changed_store_keep_their_grants_and_report_what_differs(tmp_path, mode):
+    copies = {
+        "imported": partial(by_import, runs=1),
+        "restored": by_restore,
+        "promoted": by_promotion,
+    }
+    with (
+        store_in(tmp_path / "source", mode) as source,
+        changed_store(tmp_path / "target") as target,
+    ):
+        source.start()
+        for bucket, copy in copies.items():
+            publish(source, bucket)
+
+            reported = copy(source, target, bucket, tmp_path)
+
+            assert ("aws:kms objects" in reported) == (mode == "minio"), bucket
+            assert anonymous_status(target, bucket) == 403
+            assert http_status(f"{target.nodes[0].endpoint}/{bucket}/a") == 200
+
+
+def test_mode_of_a_follower_counts(tmp_path):
+    with store_in(tmp_path, "minio", count=3) as store:
+        store.start()
+        publish(store, "bucket")
+        leader = store.leader()
+        follower = next(node for node in store.nodes if node is not leader)
+        url = f"{leader.endpoint}/bucket/key"
+        assert http_status(url) == 200
+
+        store.stop_node(follower)
+        follower.environment["SOS_S3_COMPAT"] = "aws"
+        store.start_node(follower)
+
+        until(lambda: http_status(url) == 403, "the leader refuses the object too", 60)
+
+
+def test_restore_prints_the_mode_of_the_original(tmp_path):
+    with store_in(tmp_path / "original", "minio") as original:
+        original.start()
+        back_up(original.nodes[0], tmp_path / "backup")
+
+    done = sos(
+        "restore", tmp_path / "backup", "--data", tmp_path / "copy", SOS_MASTER_KEY=MASTER_KEY
+    )
+
+    assert f"sos serve {tmp_path / 'copy'} --s3-compat minio\n" in done.stdout

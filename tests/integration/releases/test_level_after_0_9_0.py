@@ -12,8 +12,9 @@ from sos.net.address import Address
 from sos.service.ingest.messages import Setting
 from sos.tools.transfer.bulk_client import BulkClient
 from sos.tools.transfer.ingest_client import IngestClient
+from tests.support.cluster.anonymous_kms import anonymous_status, publish
 from tests.support.cluster.fragments import WAIT_S
-from tests.support.cluster.nodes import REPOSITORY, ROOT_SECRET_KEY, Cluster
+from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
 from tests.support.cluster.operator import refusal, run, run_json, s3_client, succeed
 from tests.support.cluster.releases import RELEASE_0_9_0, checkout
@@ -132,3 +133,19 @@ def test_single_node_counts_again_after_it_has_run_0_9_0(tmp_path, old):
         until(
             lambda: "cluster.level.raised" in node.log_path.read_text(), "the log says so", WAIT_S
         )
+
+
+def test_raised_level_keeps_kms_objects_closed_in_minio_mode_without_a_write(tmp_path, old):
+    with Cluster(tmp_path, count=1, environment={"SOS_MASTER_KEY": MASTER_KEY}) as cluster:
+        (node,) = cluster.nodes
+        start_old(cluster, old)
+        publish(cluster, "bucket")
+        restart(cluster, node, REPOSITORY)
+        assert anonymous_status(cluster, "bucket") == 403
+
+        succeed(node, "cluster", "raise-level", "--yes")
+        until(lambda: "aws_mode.recorded" in node.log_path.read_text(), "it is recorded", WAIT_S)
+        cluster.variables["SOS_S3_COMPAT"] = "minio"
+        restart(cluster, node, REPOSITORY)
+
+        assert anonymous_status(cluster, "bucket") == 403

@@ -1,11 +1,13 @@
 """Publishes a bucket with an aws:kms object, and copies it to another store in each way."""
 
+import json
+
 from tests.support.cluster.identity import allow, policy
 from tests.support.cluster.mirror_commands import follow, promote_without_source
 from tests.support.cluster.mirrors import Sites
 from tests.support.cluster.nodes import ROOT_ACCESS_KEY, ROOT_SECRET_KEY
-from tests.support.cluster.operator import http_status, run_json, s3_client
-from tests.support.cluster.restores import admin_of, back_up, sos_json
+from tests.support.cluster.operator import http_status, s3_client
+from tests.support.cluster.restores import admin_of, back_up, sos, sos_json
 from tests.support.faults.site_link import SiteLink
 from tests.support.s3.imports import import_report, problems
 
@@ -34,9 +36,9 @@ def messages(report):
     return " ".join(row["message"] for row in report["protection_differences"])
 
 
-def by_import(source, target, bucket, _directory, *flags):
+def by_import(source, target, bucket, _directory, *flags, runs=2):
     url = f"http://127.0.0.1:{source.nodes[0].s3_port}"
-    for _ in range(2):  # A repeated run comes to the same decision.
+    for _ in range(runs):  # A repeated run comes to the same decision.
         report = import_report(target.nodes[0], url, KEYS, bucket, *flags)
         assert not problems(report)
     return messages(report)
@@ -55,6 +57,11 @@ def by_promotion(source, target, bucket, _directory):
         return " ".join(promote_without_source(sites, bucket).values())
 
 
+def kms_findings(store, code):
+    """Other findings, such as those just after a restart, decide doctor's exit code."""
+    findings = json.loads(sos("doctor", "--json", *admin_of(store.nodes[0])).stdout)
+    return [row["what"] for row in findings if row["code"] == code]
+
+
 def open_kms_findings(store):
-    findings = run_json(store.nodes[0], "doctor")
-    return [row["what"] for row in findings if row["code"] == "kms-objects-are-public"]
+    return kms_findings(store, "kms-objects-are-public")

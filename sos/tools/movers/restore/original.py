@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from copy import replace
-from itertools import chain
 
 from sos.base.errors import StartRefused
 from sos.base.names.kms_key import KmsKey
@@ -13,11 +12,12 @@ from sos.catalog.schema.model import CANONICAL_ID, BucketRecord, BucketSetting, 
 from sos.catalog.store.reading.row_reader import RowReader
 from sos.config.minio_settings import CORS_VARIABLE
 from sos.mirror.protection import NEVER_MIRRORED, plan_promotion, plan_removal
+from sos.s3.access.kms import label_in
 from sos.s3.access.policy.parser import parse_bucket_policy
 from sos.s3.documents.cors import pack_cors, rule_for_minio_origins
 from sos.s3.protection.comparison import compare, lacking_restriction
 from sos.s3.protection.description import describe
-from sos.s3.protection.kms import policy_differences
+from sos.s3.protection.kms import KMS_READERS_REFUSED, policy_differences, refuses_kms_readers
 from sos.s3.protection.mirror_source import may_have_object_acls
 from sos.s3.protection.mirrors import MirrorProtection
 from sos.shared.canned_acls import OWNER_ONLY_ACLS
@@ -85,7 +85,10 @@ class Original:
 
         ``kms_key`` is the key of the copy's cluster.
         """
-        found = chain(self._of_objects(copy, versions), policy_differences(copy, kms_key))
+        found = [*self._of_objects(copy, versions), *policy_differences(copy, kms_key)]
+        is_refused = self.protection.is_minio_mode and refuses_kms_readers(copy, kms_key)
+        if is_refused and any(label_in(record.encryption) for record in versions()):
+            found.append(KMS_READERS_REFUSED)
         return self._of_settings(copy) + in_bucket(copy.bucket, found)
 
     def _of_settings(self, copy: BucketProtection) -> list[ProtectionDifference]:

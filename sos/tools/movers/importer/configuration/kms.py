@@ -3,10 +3,15 @@
 from collections.abc import Mapping
 from typing import Final
 
-from sos.base.names.kms_key import KmsKey
+from sos.base.names.kms_key import KmsKey, is_minio_key_id
 from sos.catalog.schema.buckets.protection import BucketProtection
 from sos.catalog.schema.model import KmsLabel
-from sos.s3.protection.kms import kms_default, policy_differences
+from sos.s3.protection.kms import (
+    KMS_READERS_REFUSED,
+    kms_default,
+    policy_differences,
+    refuses_kms_readers,
+)
 from sos.s3.protocol.encryption import AES256, AWS_KMS, KEY_ID_HEADER, SSE_HEADER
 from sos.tools.movers.importer.report import BucketReport, Kind
 
@@ -21,6 +26,7 @@ class KmsMapping:
         self._report = report
         self._noted_keys: set[str] = set()
         self._has_noted_context = False
+        self._has_minio_objects = False  # The source lets public grants cover its aws:kms objects.
 
     def label(self, headers: Mapping[str, str]) -> KmsLabel | None:
         """Return the label for an object that the source serves with these headers."""
@@ -30,7 +36,9 @@ class KmsMapping:
         if algorithm != AWS_KMS:
             message = f"SOS has no {algorithm!r}, so objects that use it get {AWS_KMS}"
             self._report.problem_once(Kind.ATTRIBUTE, message)
-        self._note_key(headers.get(KEY_ID_HEADER, ""))
+        key_id = headers.get(KEY_ID_HEADER, "")
+        self._note_key(key_id)
+        self._has_minio_objects |= is_minio_key_id(key_id)
         if f"{SSE_HEADER}-context" in headers and not self._has_noted_context:
             self._has_noted_context = True
             self._report.note("SOS has no encryption context, so the objects lose theirs")
@@ -38,11 +46,13 @@ class KmsMapping:
         return KmsLabel.WITH_BUCKET_KEY if has_bucket_key else KmsLabel.WITHOUT_BUCKET_KEY
 
     def report_settings(self, copy: BucketProtection) -> None:
-        """Report the other stores' keys that the default and the policy of the copy name."""
+        """Report the other stores' keys that the copy's settings name, and lost public access."""
         if default := kms_default(copy):
             self._note_key(default.kms_key_id)
         for difference in policy_differences(copy, self._own):
             self._report.differs(*difference)
+        if self._has_minio_objects and refuses_kms_readers(copy, self._own):
+            self._report.differs(*KMS_READERS_REFUSED)
 
     def _note_key(self, key_id: str) -> None:
         """Add a note if an object or the bucket's default names a key that SOS does not have."""
