@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from sos.admin.stores.tasks import Tasks
     from sos.admin.stores.webhooks import Webhooks
     from sos.cluster.disks.requests import NodeDisks
+    from sos.cluster.master_keys.aws_mode import AwsModeRecorder
     from sos.cluster.master_keys.rotation import MasterKeyRotation
 
 
@@ -42,6 +43,7 @@ class Stores(Struct, frozen=True, kw_only=True):
 
     member: LocalMember
     master_key: MasterKeyRotation
+    aws_mode: AwsModeRecorder
     disks: NodeDisks
     keys: AccessKeys
     identities: Callable[[], Awaitable[Identities]]  # loads the IAM package on first use

@@ -76,6 +76,7 @@ async def set_erasure_age(call: Call, new: ops.NewErasureAge) -> ops.Replication
 async def raise_level(call: Call, _: NoArguments) -> ops.LevelChange:
     """Activate this release's feature level for good, and return `level` and `previous`."""
     previous, level = await call.stores.replication.raise_level()
+    await call.stores.aws_mode.record()  # The operator may change the mode right afterwards.
     return ops.LevelChange(level=level, previous=previous)
 
 

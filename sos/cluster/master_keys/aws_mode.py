@@ -36,18 +36,23 @@ class AwsModeRecorder:
             self._task.cancel()
 
     async def _run(self) -> None:
-        consensus = self._member.consensus
         while True:
-            if consensus.feature_gate.applied_level() >= LEVEL_SAFE_DEFAULTS:
-                with suppress(Unavailable, OutcomeUnknown):
-                    await self._record()
+            with suppress(Unavailable, OutcomeUnknown):
+                if await self.record():
                     return
-            await consensus.ticker.sleep(_POLL_S)
+            await self._member.consensus.ticker.sleep(_POLL_S)
 
-    async def _record(self) -> None:
+    async def record(self) -> bool:
+        """Commit the record if it is due. Return False if the feature level is still too low.
+
+        Raises: Unavailable, OutcomeUnknown.
+        """
         with self._member.store.view() as view:
-            if has_run_in_aws_mode(view):
-                return
+            if not self._is_needed or has_run_in_aws_mode(view):
+                return True
+            if view.level() < LEVEL_SAFE_DEFAULTS:
+                return False
         await self._member.propose(RecordAwsMode())
         why = "in MinIO mode, anonymous access to aws:kms objects now needs --s3-anonymous-kms"
         log.info("cluster.aws_mode.recorded", why=why)
+        return True

@@ -106,6 +106,7 @@ class CoreAdminBackend:
         self._stores = Stores(
             member=member,
             master_key=replica.master_key,
+            aws_mode=replica.aws_mode,
             disks=disks,
             keys=keys,
             identities=partial(_open_identities, member, keys, indexer, clock, ids),

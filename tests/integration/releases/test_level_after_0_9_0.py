@@ -144,7 +144,6 @@ def test_raised_level_keeps_kms_objects_closed_in_minio_mode_without_a_write(tmp
         assert anonymous_status(cluster, "bucket") == 403
 
         succeed(node, "cluster", "raise-level", "--yes")
-        until(lambda: "aws_mode.recorded" in node.log_path.read_text(), "it is recorded", WAIT_S)
         cluster.variables["SOS_S3_COMPAT"] = "minio"
         restart(cluster, node, REPOSITORY)
 
