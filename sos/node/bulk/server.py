@@ -33,7 +33,7 @@ from sos.node.gateway_wiring.components import Gateway
 from sos.node.gateway_wiring.jobs import run_in_background
 from sos.node.gateway_wiring.s3_settings import s3_settings
 from sos.s3.imports import BucketImports
-from sos.service.ingest.messages import encode
+from sos.service.ingest.messages import NamedKey, encode
 from sos.service.services import Services
 
 
@@ -82,7 +82,8 @@ def _minio_settings(config: Config) -> dict[str, str]:
 async def _name_kms_key(gateway: Gateway, call: BulkCall) -> None:
     configured = s3_settings(gateway.config).kms_key
     kms_key = await gateway.access.read(lambda view: kms_key_in(view, configured))
-    await call.send_message([encode(kms_key)])
+    named = NamedKey(names=kms_key.names, minio_compat=kms_key.minio_compat)
+    await call.send_message([encode(named)])
 
 
 async def _is_converted(gateway: Gateway, call: BulkCall) -> None:

@@ -203,6 +203,13 @@ class NewBucket(Struct, frozen=True, kw_only=True):
     created_ms: int | None = None  # None means now.
 
 
+class NamedKey(Struct, frozen=True, kw_only=True):
+    """The store's ``KmsKey``, with the mode whose rules apply to its objects."""
+
+    names: tuple[str, ...]
+    minio_compat: bool
+
+
 # --- encoding -------------------------------------------------------------------------------------
 @cache
 def _codec(kind: type) -> Codec:

@@ -21,6 +21,7 @@ from sos.service.ingest.messages import (
     BucketLookup,
     ImportedVersion,
     ListedVersion,
+    NamedKey,
     NewBucket,
     NewVersion,
     Outcome,
@@ -73,7 +74,8 @@ class IngestClient:
                 f"the node at {self._bulk.address} runs a release older than 0.9.0, so nothing "
                 "was changed: upgrade the cluster first"
             )
-        return decode(KmsKey, named)
+        key = decode(NamedKey, named)
+        return KmsKey(names=key.names, minio_compat=key.minio_compat)
 
     async def create_bucket(self, bucket: NewBucket) -> Outcome:
         """Create a bucket, or give an existing one the versioning and object lock that it lacks.
