@@ -19,7 +19,6 @@ from math import inf
 from typing import Final, NamedTuple
 
 from sos import __version__
-from sos.base.failpoints import hit
 from sos.base.features import LEVEL_SERVED_MIN
 from sos.base.names.node_id import name_of
 from sos.base.reporting.telemetry import log
@@ -240,7 +239,6 @@ class Migration:
         if not isinstance(last, Applied):
             return False
         self._raft.apply_promptly(last.index)
-        hit("migration.step")
         return True
 
     # --- reporting --------------------------------------------------------------------------------

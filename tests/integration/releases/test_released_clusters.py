@@ -121,8 +121,9 @@ def test_migration_continues_after_all_nodes_are_killed(tmp_path, release):
         for node in cluster.nodes:
             node.kill()
             node.environment = {}
-        if release == "0.3.0":  # From 0.8.0, the migration is a single entry.
-            assert not any(map(has_holder_index, cluster.nodes))
+        for node in cluster.nodes:  # The level's entry is committed, and no node has applied it.
+            with catalog_view(node) as view:
+                assert view.level() < LEVEL_TRUSTED_TIME
 
         cluster.start(ready_s=WAIT_S)
 

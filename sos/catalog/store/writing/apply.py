@@ -17,6 +17,7 @@ from sos.base.features import (
     LEVEL_HOLDER_INDEX,
     LEVEL_QUOTAS,
     LEVEL_RECOVERY_EPOCH,
+    LEVEL_SERVED_MIN,
     LEVEL_TRANSACTIONS,
     LEVEL_UNKNOWN,
     check_level,
@@ -279,6 +280,8 @@ class Batch:
             self._part_counter.start_backfill()
         if before < LEVEL_HOLDER_INDEX <= level or before < LEVEL_ERASURE <= level:
             self._blobs.advance_index()
+        if before < LEVEL_SERVED_MIN <= level:
+            hit("migration.step")
 
     def _forget_requests(self, index: int) -> None:
         """Delete the saved results of the entry at ``index``. Expiry by index is deterministic."""
