@@ -230,7 +230,11 @@ def test_token_stays_secret_and_survives_a_key_rotation(
 
 @pytest.mark.parametrize(
     ("token", "user", "message"),
-    [("", "", "a token is"), ("hidden\nx: y", "", "a token is"), (TOKEN, "a:b@", "either a token")],
+    [
+        ("", "", "one line with the token"),
+        ("hidden\nx: y", "", "one line with the token"),
+        (TOKEN, "a:b@", "either a token"),
+    ],
 )
 def test_invalid_token_is_refused(node, receiver, token_flags, tmp_path, token, user, message):
     (tmp_path / "token").write_text(token)
