@@ -70,7 +70,8 @@ def _usage(item):
     elif kind.__name__ == "WriteWindow":
         return "write window", len(item._admitted) + len(item._waiting)
     elif kind.__name__ == "PinKeeper":
-        return "pins", not item._timer.cancelled() and item._timer.when() > 0
+        is_waiting = not item._timer.cancelled() and item._timer.when() > 0
+        return "pins", is_waiting or not all(task.done() for task in item._tasks)
     elif kind.__name__ == "_Region":  # No limit counts these, but memory must stay bounded.
         return "pooled buffers", 1
     return "", 0
