@@ -34,6 +34,7 @@ from tests.support.cluster.objects import (
     put_ok,
     request,
 )
+from tests.support.cluster.operator import succeed
 from tests.support.cluster.releases import checkout
 
 PREVIOUS = Path(__file__).parents[2] / "upgrade" / "previous"
@@ -187,17 +188,18 @@ def test_a_rolling_upgrade_and_back(tmp_path: Path, previous: Path) -> None:
         assert not [node.name for node in cluster.nodes if (node.data / "quarantine").exists()]
 
 
-# Source code that writes version 1 of DeleteObject (tag 5) as version 9, at the next level.
+# Source code that writes versions 1 to 3 of DeleteObject (tag 5) as 11 to 13, at the next level.
 NEW_DELETE_VERSION = f"""
 from sos.catalog.schema.commands import DeleteObject
 
 def _encode_next(delete, encode=COMMAND_REGISTRY.encoders[DeleteObject]):
     array = encode(delete)
-    return [5, 9, *array[2:]] if array[:2] == [5, 1] else array
+    return [5, 10 + array[1], *array[2:]] if array[0] == 5 else array
 
 COMMAND_REGISTRY.encoders[DeleteObject] = _encode_next
-COMMAND_REGISTRY.decoders[5, 9] = COMMAND_REGISTRY.decoders[5, 1]
-COMMAND_REGISTRY.levels[5, 9] = {NEXT}
+for _version in (1, 2, 3):
+    COMMAND_REGISTRY.decoders[5, 10 + _version] = COMMAND_REGISTRY.decoders[5, _version]
+    COMMAND_REGISTRY.levels[5, 10 + _version] = {NEXT}
 """
 
 
@@ -216,26 +218,29 @@ def next_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release: Path) -> None:
-    """A command that the oldest member cannot apply gets 501 until all members are upgraded.
+    """A command that the oldest member cannot apply gets 501 until the level is raised.
 
     After that, the older release does not start on the directory.
     """
     with Cluster(tmp_path, count=2) as cluster:
         new, old = cluster.nodes
-        new.program = next_release
         cluster.start()
+        assert cluster.stop_node(new) == 0
+        new.program = next_release
+        cluster.start_node(new)
+        cluster.wait_ready()
         make_bucket(new)
         for key in ("a", "b"):
             put_ok(new, key, b"body")
         cluster.wait(
             lambda: _levels(cluster, new) == (LEVEL, {"n1": NEXT, "n2": LEVEL}),
-            "a new cluster has the level of this release",
+            "the cluster keeps the level of this release",
         )
 
         refused = request(new, "DELETE", f"/{BUCKET}/a")
         assert refused.status == 501
         assert b"<Code>NotImplemented</Code>" in refused.body
-        assert b"Not every node" in refused.body
+        assert b"sos cluster raise-level" in refused.body
         assert get_settled(new, "a").status == 200
         delete_ok(old, "b")  # The old encoding still works.
 
@@ -243,6 +248,12 @@ def test_a_new_operation_waits_for_the_last_member(tmp_path: Path, next_release:
         old.program = next_release
         cluster.start_node(old)
         cluster.wait_ready()
+        cluster.wait(
+            lambda: _levels(cluster, new) == (LEVEL, {"n1": NEXT, "n2": NEXT}),
+            "every member is upgraded",
+        )
+        assert request(new, "DELETE", f"/{BUCKET}/a").status == 501
+        succeed(new, "cluster", "raise-level", "--yes")
         delete_ok(new, "a")
         assert _levels(cluster, new) == (NEXT, {"n1": NEXT, "n2": NEXT})
         # The node has applied the command, and not merely logged it.

@@ -29,10 +29,18 @@ def _has_two_replicas_of_all(node):
     return len(records) == len(OBJECTS) and all(len(one.holders) == 2 for one in records)
 
 
+def _has_only_listed_files(node):
+    listed = sum(
+        any(holder.startswith(f"{node.name}@") for holder in record.holders)
+        for record in referenced_blobs(node)
+    )
+    return len(list((node.data / "blobs").glob("??/*"))) == listed
+
+
 def test_tools_work_with_two_replicas_on_three_nodes(tmp_path):
     for name in ("old", "new"):
         (tmp_path / name).mkdir()
-    with Cluster(tmp_path / "old") as cluster:
+    with Cluster(tmp_path / "old", environment={"SOS_TEST_UNLINK_DELAY_S": "0.2"}) as cluster:
         cluster.start()
         node = cluster.nodes[0]
         make_bucket(node)
@@ -41,6 +49,8 @@ def test_tools_work_with_two_replicas_on_three_nodes(tmp_path):
         for key, body in OBJECTS.items():
             put_ok(node, key, body)
         until(lambda: _has_two_replicas_of_all(node), "each blob has two replicas", 60.0)
+        # The first uploads may still get three replicas, and verify also counts a surplus file.
+        until(lambda: _has_only_listed_files(node), "the surplus replicas are deleted", 60.0)
         back_up(node, tmp_path / "backup")
         for one in cluster.nodes:
             cluster.stop_node(one)
