@@ -21,6 +21,7 @@ from sos.catalog.schema.results import Digests
 from sos.catalog.store.reading.views import View
 from sos.cluster.reporting.status import formed_status
 from sos.raft.api import Applied, ProposeOutcome
+from sos.service.objects.copying import CopyService
 from sos.service.objects.requests import CopyRequest, FoundObject, ObjectRef, PutRequest
 from sos.service.services import Services
 from sos.status.doctor.diagnosis import diagnose
@@ -174,25 +175,27 @@ def test_no_part_outlives_its_object(run: Run) -> None:
     assert run.cluster.world.counts["blob_dropped"] == 2 * len(run.cluster.machines)
 
 
-def test_copy_overtaken_by_a_put_has_the_new_bytes(run: Run) -> None:
+def test_copy_overtaken_by_a_put_has_the_new_bytes(run: Run, monkeypatch) -> None:
     """P2: a copy reads a multipart source before the copy has its position in the log."""
     assert isinstance(upload(run.ask, _TARGET), Stored)
     # The length is the same, so it cannot reveal the change.
     new = body_of(1, run.ask(_find).record.size_bytes)
     request = CopyRequest(target=replace(_TARGET, key="copy"), source=_TARGET, headers=None)
-    world, disk = run.cluster.world, run.machine.disk
+    propose_share = CopyService._propose_share
+    has_read, stored = [], []
+
+    async def propose_after_the_put(*arguments):
+        has_read.append(True)
+        while not stored:  # noqa: ASYNC110 - the list is filled on another node's loop
+            await asyncio.sleep(0.01)
+        return await propose_share(*arguments)
+
+    monkeypatch.setattr(CopyService, "_propose_share", propose_after_the_put)
     copied = run.cluster.call(
         lambda cases: cases.copies.copy(cases.sessions.internal(), request), run.machine.gateways[0]
     )
-    disk.changed = changed = list[tuple[str, str]]()
-    assert world.wait_for(
-        lambda: any("/blobs/tmp/" in path for _, path in changed), 5.0, step_s=0.0001
-    )
-    run.machine.gateways[0].loop.pause()  # the gateway is copying the old bytes
+    run.until(lambda: bool(has_read))
     stored = run.cluster.call(partial(_put, new), run.cluster.serving()[0])
-    run.until(lambda: bool(stored))
-
-    run.machine.gateways[0].loop.resume()
     run.until(lambda: bool(copied))
 
     assert copied[0].commit_index > stored[0].commit_index

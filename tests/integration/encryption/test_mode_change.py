@@ -1,7 +1,6 @@
 """A change to MinIO mode does not open the aws:kms objects that AWS mode has kept closed."""
 
 from contextlib import contextmanager
-from functools import partial
 
 import pytest
 import urllib3
@@ -126,7 +125,7 @@ def test_copies_from_a_changed_store_stay_closed(tmp_path):
 @pytest.mark.parametrize("mode", ["aws", "minio"])
 def test_copies_into_a_changed_store_keep_their_grants_and_report_what_differs(tmp_path, mode):
     copies = {
-        "imported": partial(by_import, runs=1),
+        "imported": by_import,
         "restored": by_restore,
         "promoted": by_promotion,
     }

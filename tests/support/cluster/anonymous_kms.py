@@ -36,9 +36,9 @@ def messages(report):
     return " ".join(row["message"] for row in report["protection_differences"])
 
 
-def by_import(source, target, bucket, _directory, *flags, runs=2):
+def by_import(source, target, bucket, _directory, *flags):
     url = f"http://127.0.0.1:{source.nodes[0].s3_port}"
-    for _ in range(runs):  # A repeated run comes to the same decision.
+    for _ in range(2):  # A repeated run comes to the same decision.
         report = import_report(target.nodes[0], url, KEYS, bucket, *flags)
         assert not problems(report)
     return messages(report)

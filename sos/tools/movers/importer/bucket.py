@@ -29,6 +29,7 @@ from sos.tools.movers.importer.configuration.protection import (
     with_minio_block,
 )
 from sos.tools.movers.importer.configuration.public_grants import (
+    find_refused_kms_objects,
     withhold_kms_readers,
     withhold_unserved,
 )
@@ -118,6 +119,10 @@ class BucketImport:
                     source, original, present, inventory, job.kms_key, options, self._report
                 )
                 protection = replace(protection, description=description)
+            if isinstance(source, S3Bucket) and before:
+                await find_refused_kms_objects(
+                    source, protection.description, inventory, job.kms_key, options
+                )
             review = self._review(source, protection, inventory)
             if before and (obstacle := await review.find_obstacle(before)):
                 verb = "would be" if options.dry_run else "was"

@@ -36,14 +36,17 @@ class KmsMapping:
         if algorithm != AWS_KMS:
             message = f"SOS has no {algorithm!r}, so objects that use it get {AWS_KMS}"
             self._report.problem_once(Kind.ATTRIBUTE, message)
-        key_id = headers.get(KEY_ID_HEADER, "")
-        self._note_key(key_id)
-        self._has_minio_objects |= is_minio_key_id(key_id)
+        self.note_object(headers.get(KEY_ID_HEADER, ""))
         if f"{SSE_HEADER}-context" in headers and not self._has_noted_context:
             self._has_noted_context = True
             self._report.note("SOS has no encryption context, so the objects lose theirs")
         has_bucket_key = headers.get(f"{SSE_HEADER}-bucket-key-enabled", "").lower() == "true"
         return KmsLabel.WITH_BUCKET_KEY if has_bucket_key else KmsLabel.WITHOUT_BUCKET_KEY
+
+    def note_object(self, key_id: str) -> None:
+        """Record that the source has an ``aws:kms`` object with this key."""
+        self._note_key(key_id)
+        self._has_minio_objects |= is_minio_key_id(key_id)
 
     def report_settings(self, copy: BucketProtection) -> None:
         """Report the other stores' keys that the copy's settings name, and lost public access."""

@@ -21,6 +21,7 @@ from sos.s3.access.policy.patterns import WILDCARD, Pattern
 from sos.s3.protection.description import paths_in
 from sos.s3.protection.kms import (
     KMS_READERS_WITHHELD,
+    refuses_kms_readers,
     without_anonymous_readers,
     without_kms_readers,
 )
@@ -90,14 +91,7 @@ async def withhold_kms_readers(
         closed = without_kms_readers(original, kms_key)
     if closed == original or source.settings.is_minio:
         return original
-    key_ids: list[str] = []
-
-    async def examine(version: SourceVersion) -> None:
-        if not version.is_marker and (key_id := await source.kms_key_id(version)) is not None:
-            key_ids.append(key_id)
-
-    versions = (step.version for key in inventory.source_keys() for step in inventory.history(key))
-    await for_each(takewhile(lambda _: not key_ids, versions), examine, options.parallel)
+    key_ids = await _find_kms_keys(source, inventory, options)
     # SOS reports this form of the key's id only where public grants cover such objects.
     if key_ids and source.settings.is_sos and is_minio_key_id(key_ids[0]):
         return original
@@ -107,6 +101,33 @@ async def withhold_kms_readers(
     command = options.command_for(source.name, [aspect, "policy"], allows_more_open=True)
     report.differs(aspect, consequence, f"{message} To add them: {command}")
     return closed
+
+
+async def find_refused_kms_objects(
+    source: S3Bucket,
+    original: BucketProtection,
+    inventory: Inventory,
+    kms_key: KmsKey,
+    options: Options,
+) -> None:
+    """Show ``source.kms`` the objects that an earlier run has copied. Raises: S3ClientError."""
+    may_serve_them = source.settings.is_minio or source.settings.is_sos
+    if may_serve_them and not options.decrypt and refuses_kms_readers(original, kms_key):
+        for key_id in await _find_kms_keys(source, inventory, options):
+            source.kms.note_object(key_id)
+
+
+async def _find_kms_keys(source: S3Bucket, inventory: Inventory, options: Options) -> list[str]:
+    """Ask for each version until one has ``aws:kms``, and return the keys that were seen."""
+    key_ids: list[str] = []
+
+    async def examine(version: SourceVersion) -> None:
+        if not version.is_marker and (key_id := await source.kms_key_id(version)) is not None:
+            key_ids.append(key_id)
+
+    versions = (step.version for key in inventory.source_keys() for step in inventory.history(key))
+    await for_each(takewhile(lambda _: not key_ids, versions), examine, options.parallel)
+    return key_ids
 
 
 def _guards_former_objects(
