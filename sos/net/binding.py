@@ -9,7 +9,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from types import FrameType
 from typing import Any, Final
@@ -124,6 +124,23 @@ def _is_ip(host: str) -> bool:
 
 def _exit(number: int, frame: FrameType | None) -> None:
     raise SystemExit(0)
+
+
+@contextmanager
+def reserved_port(host: str) -> Iterator[int]:
+    """Yield a free port of the IPv4 address ``host``, for a later ``open_listener``.
+
+    The port stays bound without listening, so the kernel assigns it to no other socket during the
+    block. Only Linux lets a listener share a bound port, so other systems release it at once.
+    """
+    with socket.socket() as holder:
+        holder.bind((host, 0))
+        port = holder.getsockname()[1]
+        if sys.platform == "linux":
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        else:
+            holder.close()
+        yield port
 
 
 def open_listener(

@@ -2,14 +2,16 @@
 
 import socket
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import cache
 from typing import Final
 
 from sos.config.assembly import NODE_PORT_DEFAULT
 from sos.net.address import ADMIN_DEFAULT, ANY_HOSTS
+from sos.net.binding import reserved_port
 
 _PORTS_PER_NODE: Final = 3
+_RESERVATIONS: Final = ExitStack()
 
 
 def listen_address(text: str, purpose: str) -> str:
@@ -29,10 +31,11 @@ def listen_address(text: str, purpose: str) -> str:
 
 @cache
 def _free_port(purpose: str) -> int:
-    """The result is cached for each purpose, because a start translates its flags several times."""
-    with socket.socket() as probe:
-        probe.bind((ANY_HOSTS[0], 0))
-        return int(probe.getsockname()[1])
+    """Reserve a port until this process ends.
+
+    The result is cached for each purpose, because a start translates its flags several times.
+    """
+    return _RESERVATIONS.enter_context(reserved_port(ANY_HOSTS[0]))
 
 
 def moved_defaults(settings: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:

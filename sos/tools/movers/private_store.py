@@ -1,10 +1,9 @@
 """A store that a restore or a conversion runs for itself. It accepts no S3 client."""
 
 import asyncio
-import socket
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from sos.admin.client import AdminRefused, AdminUnreachable, request_json
@@ -13,6 +12,7 @@ from sos.base.errors import StartRefused
 from sos.base.timing.progress_deadline import STALL_S_MAX, ProgressDeadline
 from sos.host.process.fork import Process
 from sos.net.address import Address
+from sos.net.binding import reserved_port
 from sos.status.status_types import ClusterStatus, parse_status, work_position
 
 _HOST: Final = "127.0.0.1"
@@ -23,10 +23,11 @@ class StoreFailed(StartRefused):
     """The store has stopped, or makes no progress."""
 
 
-def private_addresses() -> list[Address]:
-    """Return free addresses for the S3 port and the admin port."""
-    with socket.create_server((_HOST, 0)) as s3, socket.create_server((_HOST, 0)) as admin:
-        return [Address(host=_HOST, port=server.getsockname()[1]) for server in (s3, admin)]
+@contextmanager
+def private_addresses() -> Iterator[tuple[Address, Address]]:
+    """Reserve addresses for the S3 port and the admin port."""
+    with reserved_port(_HOST) as s3, reserved_port(_HOST) as admin:
+        yield Address(host=_HOST, port=s3), Address(host=_HOST, port=admin)
 
 
 class PrivateStore:

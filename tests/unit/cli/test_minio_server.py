@@ -2,6 +2,7 @@
 
 import base64
 import re
+import socket
 import subprocess
 import sys
 from copy import replace
@@ -15,6 +16,7 @@ from sos.cli.minio_variables import Variables, root_login
 from sos.cli.transfer.backup_options import read_passphrase
 from sos.config.drive_paths import expand_paths
 from sos.config.loader import load
+from sos.net.binding import open_listener
 from tests.support.s3 import minio_configuration
 from tests.support.s3.minio import PROGRAM, serve_minio
 from tests.support.s3.minio_configuration import ROOT
@@ -387,6 +389,13 @@ def test_port_zero_is_one_free_port_for_the_whole_start(configure):
     line = "server data --address 127.0.0.1"
     assert configure(line).s3.listen.port == configure(f"{line}:0").s3.listen.port != 9000
     assert configure("server data --console-address :0").admin.listen.port != 9400
+
+
+def test_port_zero_stays_free_until_the_server_listens(configure):
+    address = configure("server data --address 127.0.0.1:0").s3.listen
+    with socket.socket() as client, pytest.raises(OSError, match="in use"):
+        client.bind((address.host, address.port))
+    open_listener(address, purpose="S3", flag="--address").close()
 
 
 def test_the_default_admin_port_avoids_the_s3_port(configure):

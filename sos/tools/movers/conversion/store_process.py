@@ -13,6 +13,7 @@ from typing import Final
 from sos.base.limits import MIB
 from sos.config.loader import load as load_config
 from sos.config.model import AdminConfig, Config, Provisioning
+from sos.net.address import Address
 from sos.node.modes import serve, serve_drives
 from sos.node.startup.launcher import PORT_FLAGS
 from sos.status.drive_plan import REPLICAS
@@ -31,18 +32,11 @@ def ready_store(
     paths: Sequence[str], config: Config, flags: Mapping[str, str]
 ) -> Iterator[tuple[PrivateStore, ClusterStatus]]:
     """Yield the store and its status once every drive has joined. Raises: StartRefused."""
-    private = _private_config(config)
-
-    def load(path: str) -> Config:
-        return replace(private, node=replace(private.node, data=path))
-
-    def run() -> int:
-        return serve_drives(paths, load, flags) if paths[1:] else serve(private, flags)
-
-    process = start_child(run, "sos.store")
-    with closing(PrivateStore(process, private.admin.listen, _STALL_S_MAX)) as store:
-        status = asyncio.run(store.wait(partial(_remaining_start, len(paths))))
-        yield store, status
+    with private_addresses() as (s3, admin):
+        run = partial(_serve, paths, _private_config(config, s3, admin), flags)
+        with closing(PrivateStore(start_child(run, "sos.store"), admin, _STALL_S_MAX)) as store:
+            status = asyncio.run(store.wait(partial(_remaining_start, len(paths))))
+            yield store, status
 
 
 @contextmanager
@@ -59,6 +53,13 @@ def scratch_store(path: Path, config: Config) -> Iterator[RunningStore]:
         shutil.rmtree(path, ignore_errors=True)
 
 
+def _serve(paths: Sequence[str], config: Config, flags: Mapping[str, str]) -> int:
+    def load(path: str) -> Config:
+        return replace(config, node=replace(config.node, data=path))
+
+    return serve_drives(paths, load, flags) if paths[1:] else serve(config, flags)
+
+
 def _remaining_start(drive_count: int, status: ClusterStatus) -> str:
     """Describe what the store must still do before the copy starts, or return "".
 
@@ -72,8 +73,7 @@ def _remaining_start(drive_count: int, status: ClusterStatus) -> str:
     return "" if encodes or drive_count < REPLICAS else "activating erasure coding"
 
 
-def _private_config(config: Config) -> Config:
-    s3, admin = private_addresses()
+def _private_config(config: Config, s3: Address, admin: Address) -> Config:
     assert config.provisioning is not None
     encrypts = config.provisioning.encrypts_by_default
     return replace(

@@ -62,16 +62,16 @@ def private_store(
     paths: Sequence[str], listen: str, environment: Mapping[str, str]
 ) -> Iterator[PrivateStore]:
     """Serve during the block. The kernel ends the store if this process is killed."""
-    s3, admin = private_addresses()
-    flags = (f"--listen={listen}", f"--s3={s3}", f"--admin={admin}", "--log-level=error")
+    flags = (f"--listen={listen}", "--log-level=error", "--log-format=text")
     owner = os.stat(paths[0])
     as_owner: dict[str, Any] = {}
     if files.is_root() and owner.st_uid != 0:
         as_owner = {"user": owner.st_uid, "group": owner.st_gid, "extra_groups": ()}
     with (
+        private_addresses() as (s3, admin),
         tempfile.TemporaryFile("a+", encoding="utf-8", errors="replace") as log,
         subprocess.Popen(  # noqa: S603 - our own interpreter
-            child_command("sos", "serve", *paths, *flags, "--log-format=text"),
+            child_command("sos", "serve", *paths, *flags, f"--s3={s3}", f"--admin={admin}"),
             env=environment,
             stdin=subprocess.DEVNULL,
             stdout=log,
