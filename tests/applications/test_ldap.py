@@ -70,14 +70,17 @@ def entries():
         yield f"dn: cn={group},ou=groups,{BASE}\nobjectClass: groupOfNames{lines}"
 
 
+def libraries():
+    return {"LD_LIBRARY_PATH": str(next(SLAPD.rglob("libslapi*")).parent)}
+
+
 @contextmanager
 def run_slapd(directory, port):
     """Yield the URL of an empty directory."""
     url = f"ldap://127.0.0.1:{port}"
     (directory / "slapd.conf").write_text(CONFIGURATION)
     command = [SLAPD / "usr/sbin/slapd", "-d", "0", "-f", "slapd.conf", "-h", url]
-    libraries = {"LD_LIBRARY_PATH": str(next(SLAPD.rglob("libslapi*")).parent)}
-    with subprocess.Popen(command, cwd=directory, env=libraries) as process:
+    with subprocess.Popen(command, cwd=directory, env=libraries()) as process:
 
         def listens():
             assert process.poll() is None, "slapd has exited"
@@ -101,6 +104,7 @@ class Company:
         programs = (clients.HOME / "keycloak/bin", SLAPD / "usr/bin", Path(sys.executable).parent)
         self._variables = {
             "PATH": os.pathsep.join([*map(str, programs), os.defpath]),
+            **libraries(),
             "HOME": str(home),
             "JAVA_HOME": str(clients.java_home()),
             "KC_OPTS": f"-Duser.home={home}",  # Java ignores HOME.
