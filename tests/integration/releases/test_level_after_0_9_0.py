@@ -13,11 +13,13 @@ from sos.service.ingest.messages import Setting
 from sos.tools.transfer.bulk_client import BulkClient
 from sos.tools.transfer.ingest_client import IngestClient
 from tests.support.cluster.anonymous_kms import anonymous_status, publish
+from tests.support.cluster.drives import Machine
 from tests.support.cluster.fragments import WAIT_S
 from tests.support.cluster.nodes import MASTER_KEY, REPOSITORY, ROOT_SECRET_KEY, Cluster
 from tests.support.cluster.objects import until
-from tests.support.cluster.operator import refusal, run, run_json, s3_client, succeed
+from tests.support.cluster.operator import http_status, refusal, run, run_json, s3_client, succeed
 from tests.support.cluster.releases import RELEASE_0_9_0, checkout
+from tests.support.cluster.restores import back_up, sos
 from tests.support.release.upgrades import stop, wait_level
 
 WEEK_S = 7 * 86_400
@@ -148,3 +150,28 @@ def test_raised_level_keeps_kms_objects_closed_in_minio_mode_without_a_write(tmp
         restart(cluster, node, REPOSITORY)
 
         assert anonymous_status(cluster, "bucket") == 403
+
+
+def test_advice_of_a_restore_below_the_level_keeps_kms_objects_closed(tmp_path, old):
+    key = {"SOS_MASTER_KEY": MASTER_KEY}
+    with Cluster(tmp_path / "original", count=1, environment=key) as original:
+        (node,) = original.nodes
+        start_old(original, old)
+        publish(original, "bucket")
+        restart(original, node, REPOSITORY)
+        back_up(node, tmp_path / "backup")
+    machine = Machine(tmp_path, 1)
+    machine.variables |= key
+
+    done = sos("restore", tmp_path / "backup", "--data", machine.drives[0], **machine.variables)
+
+    assert f"first start the store in AWS mode and run `{ADVICE}`" in done.stdout
+    with machine.running():
+        machine.wait_ready(1)
+        raised = sos("cluster", "raise-level", "--yes", **machine.variables)
+        assert raised.returncode == 0, raised.stderr
+    machine.variables["SOS_S3_COMPAT"] = "minio"
+    with machine.running():
+        machine.wait_ready(1)
+        url = f"http://{machine.variables['SOS_S3']}/bucket"
+        assert (http_status(f"{url}/a"), http_status(f"{url}/key")) == (200, 403)
