@@ -403,6 +403,8 @@ def _faults_on_unequal_disks(seed):
         Fault(draw.uniform(14.0, 15.0), draw.choice(["power_cut", "kill_core"]), second),
         Fault(draw.uniform(17.0, 18.0), "cut_one_way", *draw.sample(names, 2), amount=0.5),
     ]
+    # An isolated leader must truncate its log only if it was proposing, so isolate several.
+    faults += [Fault(at, "isolate", "leader", amount=1.5) for at in (0.3, 13.0, 16.0, 18.5)]
     return sorted(faults, key=lambda fault: fault.at)
 
 
