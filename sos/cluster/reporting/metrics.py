@@ -1,7 +1,7 @@
 """The node's Prometheus metrics: those of the core and, collected per scrape, of its gateways."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from math import nan
@@ -33,6 +33,7 @@ from sos.status.status_types import MemberStatus
 
 _GATEWAY_S_MAX: Final = 1.0  # A slower gateway is left out of the scrape.
 _MEASURE_S_MAX: Final = 0.5  # After this time, a scrape uses the previous sizes of directories.
+_WAIT_S_MAX: Final = 4.0  # For both together, even when CPU is short. Prometheus waits ten seconds.
 _SCRAPE_INTERVAL_S_MIN: Final = 0.1  # A scrape blocks Raft's event loop for up to 15 ms.
 
 
@@ -296,9 +297,8 @@ class CoreMetrics:
             gateway.send(MetricsRequest(scrape))
         self._measuring.request(self._measure_directories)
         with suppress(TimeoutError):
-            await asyncio.wait_for(self._measuring.wait(), self._slowdown.stretched(_MEASURE_S_MAX))
-        if asked:
-            await asyncio.wait(asked.values(), timeout=self._slowdown.stretched(_GATEWAY_S_MAX))
+            async with asyncio.timeout(_WAIT_S_MAX):
+                await self._wait_for_samples(asked.values())
         storage = (self._buckets, self._capacity, self._drives)
         for group in (*storage, self._feeds, self._webhooks, self._mirrors):
             if group is not None:
@@ -309,6 +309,12 @@ class CoreMetrics:
             if answer.done() and not answer.cancelled():
                 processes[f"gateway-{gateway.gateway}"] = answer.result()
         return render(processes)
+
+    async def _wait_for_samples(self, answers: Collection[asyncio.Future[list[Any]]]) -> None:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._measuring.wait(), self._slowdown.stretched(_MEASURE_S_MAX))
+        if answers:
+            await asyncio.wait(answers, timeout=self._slowdown.stretched(_GATEWAY_S_MAX))
 
     def answer(self, gateway: GatewayConnection, scrape: int, samples: list[Any]) -> None:
         """Accept a gateway's samples for a scrape."""

@@ -222,7 +222,8 @@ def times_quarantined(node: TestNode, path: Path) -> int:
 
 def metric(node: TestNode, name: str) -> float:
     """Return the sum of the node's metric series whose names start with ``name``."""
-    _, text = node.admin("/metrics")
+    code, text = node.admin("/metrics", timeout_s=60.0)
+    assert code == 200, text
     return sum(
         float(line.rpartition(" ")[2]) for line in text.splitlines() if line.startswith(name)
     )
